@@ -32,6 +32,8 @@ pub struct ClientIdentity {
     run_as: Option<Arc<RunAs>>,
     /// The name with which a user has signed in to the dashboard from another machine.
     person: Option<Arc<str>>,
+    /// Set for a command inside a job, which acts as the job's owner.
+    job: Option<Arc<QueueCaller>>,
 }
 
 /// Marks a request that arrived under [`UNPRIVILEGED_PATH_PREFIX`].
@@ -55,7 +57,11 @@ impl ClientIdentity {
         let credentials = stream.peer_cred().ok()?;
         let (uid, gid) = (credentials.uid(), credentials.gid());
         // The groups may come from a directory service, which can take a while.
-        let groups = hoist_toolbox::blocking(move || groups(uid, gid)).await;
+        let mut groups = hoist_toolbox::blocking(move || groups(uid, gid)).await;
+        // A login may have further ones, from PAM or `newgrp`.
+        groups.extend(hoist_runtime::inherit::peer_groups(stream).ok()?.into_iter().filter(|group| *group != gid));
+        groups.sort_unstable();
+        groups.dedup();
         Some(Self {
             uid: Some(uid),
             run_as: Some(Arc::new(RunAs { uid, gid, groups, ..RunAs::default() })),
@@ -124,10 +130,13 @@ impl ClientIdentity {
 
     /// Returns the name that jobs use for the caller: the user name, or the uid if the host has no name for it.
     pub fn caller(&self) -> QueueCaller {
+        if let Some(caller) = &self.job {
+            return QueueCaller::clone(caller);
+        }
         let run_as = self.run_as.as_deref().cloned();
-        let Some(uid) = self.uid else { return QueueCaller { user: "nobody".into(), uid: None, run_as } };
+        let Some(uid) = self.uid else { return QueueCaller { user: "nobody".into(), uid: None, run_as, job: None } };
         let name = User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|user| user.name);
-        QueueCaller { user: name.unwrap_or_else(|| uid.to_string()), uid: Some(uid), run_as }
+        QueueCaller { user: name.unwrap_or_else(|| uid.to_string()), uid: Some(uid), run_as, job: None }
     }
 }
 
@@ -150,6 +159,12 @@ pub fn strip_unprivileged<B>(request: &mut Request<B>) {
         *request.uri_mut() = uri;
         request.extensions_mut().insert(UnprivilegedRequestMarker);
     }
+}
+
+/// Lets a request continue in the name of a job's owner. If it is forwarded, the next node checks the job's token again.
+pub fn mark_from_job<B>(request: &mut Request<B>, caller: QueueCaller) {
+    let peer = request.extensions().get::<ClientIdentity>().cloned().unwrap_or_default();
+    request.extensions_mut().insert(ClientIdentity { job: Some(Arc::new(caller)), ..peer });
 }
 
 /// Lets a request continue with the daemon's own rights, once it is known that the caller may make it.

@@ -62,7 +62,7 @@ const ROUTES: &[ApiRoute] = &[
     here("/containers/{id}/checkpoints/{checkpoint}", || delete(checkpoints::remove)),
     container("/containers/{id}/stop", || post(lifecycle::stop)),
     container("/containers/{id}/restart", || post(lifecycle::restart)),
-    container("/containers/{id}/kill", || post(lifecycle::kill)),
+    container("/containers/{id}/kill", || post(lifecycle::kill)).for_workers(),
     container("/containers/{id}/pause", || post(lifecycle::pause)),
     container("/containers/{id}/unpause", || post(lifecycle::unpause)),
     here("/containers/{id}/rename", || post(lifecycle::rename)),
@@ -159,8 +159,8 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/dashboard/users/{name}", || delete(hoist::dashboard::remove_user)),
     here("/hoist/v1/logs", || get(hoist::logs::search)),
     here("/hoist/v1/devices", || get(hoist::devices::list)).for_workers(),
-    here("/hoist/v1/devices/aside", || post(hoist::devices::set_aside)),
-    here("/hoist/v1/devices/return", || post(hoist::devices::take_back)),
+    here("/hoist/v1/devices/aside", || post(hoist::devices::set_aside)).for_workers(),
+    here("/hoist/v1/devices/return", || post(hoist::devices::take_back)).for_workers(),
     here("/hoist/v1/devices/specification", || get(hoist::devices::specification)),
     // Hoist's own API: projects and what belongs to services.
     leader("/hoist/v1/events", || get(hoist::projects::events)),
@@ -204,6 +204,9 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/crons/{name}/resume", || post(hoist::jobs::resume_cron)).for_workers(),
     leader("/hoist/v1/queue", || get(hoist::jobs::rules).put(hoist::jobs::set_rules)).for_workers(),
     leader("/hoist/v1/queue/nodes", || get(hoist::jobs::nodes)).for_workers(),
+    leader("/hoist/v1/queue/nodes/{name}", || post(hoist::jobs::change_node)).for_workers(),
+    leader("/hoist/v1/queue/check", || post(hoist::jobs::check)).for_workers(),
+    here("/hoist/v1/queue/images", || get(hoist::job_images::find).post(hoist::job_images::upload)).for_workers(),
     leader("/hoist/v1/usage", || get(hoist::jobs::usage)).for_workers(),
 ];
 

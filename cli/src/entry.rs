@@ -2,6 +2,7 @@
 
 use std::{
     ffi::{OsStr, OsString},
+    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -39,8 +40,12 @@ pub fn main(args: impl Iterator<Item = OsString>, daemon: DaemonEntryPoints) -> 
         return ExitCode::from(hoist_apptainer::main(command.iter().map(OsString::from).chain(args)));
     }
     // Scripts and programs call Slurm's commands by their names.
-    let command =
-        commands::job::slurm::SLURM_COMMAND_NAMES.iter().find(|name| program == OsStr::new(name)).map(OsString::from);
+    let command = commands::job::slurm::SLURM_COMMAND_NAMES.iter().find(|name| program == OsStr::new(name));
+    if let Some(mut of_job) = command.and_then(|name| commands::job::slurm::command_of_job(name)) {
+        printer.failure(&Failure::from(of_job.args(args).exec()));
+        return ExitCode::FAILURE;
+    }
+    let command = command.map(OsString::from);
     let command = command.or_else(|| (program == OsStr::new("docker-compose")).then(|| "compose".into()));
     // Help texts always use the name `hoist`, even if the binary has another name.
     let args: Vec<OsString> = std::iter::once("hoist".into()).chain(command).chain(args).collect();

@@ -31,3 +31,9 @@ pub(crate) fn spec_hash(spec: &ServiceSpec) -> String {
         )),
     }
 }
+
+/// Compares two secrets in constant time, so that timing does not reveal how much of them is equal.
+pub(crate) fn is_same_secret(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
+    let (one, other) = (one.as_ref(), other.as_ref());
+    one.len() == other.len() && one.iter().zip(other).fold(0, |odd, (a, b)| odd | (a ^ b)) == 0
+}

@@ -207,8 +207,8 @@ mod tests {
         assert!(take(&cluster, spoken(2, 9), Role::Manager).is_ok());
         let old = take(&cluster, spoken(0, 0), Role::Worker).unwrap_err();
         assert!(old.contains("only up to version 0") && old.ends_with("install a newer hoist on the node"), "{old}");
-        let new = take(&cluster, spoken(8, 9), Role::Worker).unwrap_err();
-        assert!(new.contains("at least version 8") && new.ends_with("on the managers first"), "{new}");
+        let new = take(&cluster, spoken(98, 99), Role::Worker).unwrap_err();
+        assert!(new.contains("at least version 98") && new.ends_with("on the managers first"), "{new}");
         cluster.protocol = Protocol::new(2);
         assert!(take(&cluster, spoken(1, 1), Role::Worker).is_ok());
         let manager = take(&cluster, spoken(1, 1), Role::Manager).unwrap_err();

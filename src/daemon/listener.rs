@@ -9,6 +9,7 @@ use std::{
 };
 
 use hoist_api::ApiListener;
+use hoist_proto::spec::JobBatch;
 use tokio::net::{TcpListener, UnixListener};
 
 use super::{DaemonError, DaemonSettings, roots::DaemonRoots, tls};
@@ -112,9 +113,22 @@ pub async fn open_all(
     others.extend(listeners.into_iter().map(ApiListener::Unix));
     let path = roots.run.join(PUBLIC_QUEUE_SOCKET);
     let (listener, inode) = bind(&path, None, 0o666).map_err(DaemonError::Files)?;
-    bound.created.push((path, inode));
+    let link = link_for_jobs(&path, &roots.run.join(JobBatch::NODE_SOCKET_DIR)).map_err(DaemonError::Files)?;
+    bound.created.extend([(path, inode), (link, inode)]);
     others.push(ApiListener::Everyone(listener));
     Ok((others, bound))
+}
+
+/// Gives the queue's socket a second name in a directory with nothing else, which is mounted into the containers of jobs.
+fn link_for_jobs(socket: &Path, dir: &Path) -> std::io::Result<PathBuf> {
+    fs_err::create_dir_all(dir)?;
+    fs_err::set_permissions(dir, std::fs::Permissions::from_mode(0o755))?;
+    let link = dir.join(PUBLIC_QUEUE_SOCKET);
+    match fs_err::remove_file(&link) {
+        Err(err) if err.kind() != std::io::ErrorKind::NotFound => return Err(err),
+        _ => fs_err::hard_link(socket, &link)?,
+    }
+    Ok(link)
 }
 
 /// Binds under a temporary name, and moves the socket into place once its owner and mode are right. So it never has

@@ -3,11 +3,15 @@
 //! A block after "Save this as `NAME`:" is a file. In a `console` block, a line that begins with `$ ` is a command, and the
 //! other lines must be in its output, where `…` stands for anything.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use crate::{
     migrate::dockerd::Dockerd,
-    support::{HOIST, TestHost, run, wait_until},
+    support::{HOIST, TestHost, run, site::TestSite, wait_until},
 };
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -36,6 +40,13 @@ fn the_tutorial_of_moving_from_docker_works() {
 }
 
 #[test]
+fn the_tutorial_of_the_gpu_lab_works() {
+    let site = TestSite::new();
+    let shell = Shell { start: &|| site.command("sh"), work: site.path().join("work"), definitions: String::new() };
+    shell.follow(&read("docs/tutorials/gpu-lab.md"));
+}
+
+#[test]
 fn the_tour_of_the_readme_works() {
     let mut host = host_with_busybox();
     let settings =
@@ -59,27 +70,43 @@ fn host_with_busybox() -> TestHost {
     host
 }
 
-/// A reader's shell, which keeps its variables from one command to the next.
+/// A reader's shell, which keeps its variables and functions from one command to the next.
 struct Shell<'a> {
-    host: &'a TestHost,
-    assignments: String,
+    /// Returns `sh` in the reader's directory, `work`.
+    start: &'a dyn Fn() -> Command,
+    work: PathBuf,
+    definitions: String,
 }
 
 impl Shell<'_> {
     /// Returns whether a command succeeded, and all its output.
     fn run(&self, line: &str) -> (bool, String) {
-        let (hoist, own) = (Path::new(HOIST).parent().unwrap(), self.host.path().join("bin"));
-        let path = format!("{}:{}:{}", hoist.display(), own.display(), std::env::var("PATH").unwrap());
-        let mut command = self.host.command("sh");
-        command.current_dir(self.host.path().join("work")).env("PATH", path).env_remove("HOIST_HOST");
-        command.env("HOIST_DATA_ROOT", self.host.data_root()).env("HOIST_RUN_ROOT", self.host.run_root());
-        let done = run(command.args(["-ec", &format!("{}{line}", self.assignments)]));
+        let done = run((self.start)().args(["-ec", &format!("{}{line}", self.definitions)]));
         (done.code == 0, done.stdout + &done.stderr)
     }
 
+    fn follow(mut self, page: &str) {
+        let parts: Vec<&str> = page.split("```").collect();
+        assert!(parts.len() > 2, "the page has no blocks");
+        for pair in parts.chunks_exact(2) {
+            let (text, (language, block)) = (pair[0], pair[1].split_once('\n').unwrap());
+            if language != "console" {
+                let name = text.trim_end().strip_suffix("`:").and_then(|text| text.rsplit('`').next());
+                let path = self.work.join(name.expect("the text names the file"));
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, block).unwrap();
+                continue;
+            }
+            for command in format!("\n{block}").split("\n$ ").skip(1) {
+                let lines: Vec<&str> = command.lines().collect();
+                self.type_command(lines[0], &lines[1..]);
+            }
+        }
+    }
+
     fn type_command(&mut self, line: &str, expected: &[&str]) {
-        if line.split_once("=$(").is_some_and(|(name, _)| !name.contains(' ')) {
-            self.assignments += &format!("{line}\n");
+        if ["=$(", "() {"].iter().any(|mark| line.split_once(mark).is_some_and(|(name, _)| !name.contains(' '))) {
+            self.definitions += &format!("{line}\n");
             return;
         }
         let mut output = String::new();
@@ -90,7 +117,8 @@ impl Shell<'_> {
         };
         // Read-only commands are retried, as a reader would if the state is not ready yet; commands that change the
         // state run once.
-        let only_reads = line.starts_with("curl ") || line.split(' ').any(|word| ["ls", "ps", "logs"].contains(&word));
+        let reading = ["curl", "ls", "ps", "logs", "sinfo", "squeue"];
+        let only_reads = line.split(' ').any(|word| reading.contains(&word));
         let passed = if only_reads { wait_until(attempt) } else { attempt() };
         assert!(passed, "$ {line}\nexpected {expected:#?} in:\n{output}");
     }
@@ -98,9 +126,7 @@ impl Shell<'_> {
 
 impl Drop for Shell<'_> {
     fn drop(&mut self) {
-        if self.host.data_root().join("lab/lab").exists() {
-            self.run("hoist lab down");
-        }
+        self.run("[ ! -e $HOIST_DATA_ROOT/lab/lab ] || hoist lab down");
     }
 }
 
@@ -112,20 +138,15 @@ fn matches(pattern: &str, line: &str) -> bool {
 }
 
 fn follow(host: &TestHost, page: &str) {
-    fs::create_dir_all(host.path().join("work")).unwrap();
-    let mut shell = Shell { host, assignments: String::new() };
-    let parts: Vec<&str> = page.split("```").collect();
-    assert!(parts.len() > 2, "the page has no blocks");
-    for pair in parts.chunks_exact(2) {
-        let (text, (language, block)) = (pair[0], pair[1].split_once('\n').unwrap());
-        if language != "console" {
-            let name = text.trim_end().strip_suffix("`:").and_then(|text| text.rsplit('`').next());
-            host.write(&format!("work/{}", name.expect("the text names the file")), block);
-            continue;
-        }
-        for command in format!("\n{block}").split("\n$ ").skip(1) {
-            let lines: Vec<&str> = command.lines().collect();
-            shell.type_command(lines[0], &lines[1..]);
-        }
-    }
+    let work = host.path().join("work");
+    fs::create_dir_all(&work).unwrap();
+    let start = || {
+        let (hoist, own) = (Path::new(HOIST).parent().unwrap(), host.path().join("bin"));
+        let path = format!("{}:{}:{}", hoist.display(), own.display(), std::env::var("PATH").unwrap());
+        let mut command = host.command("sh");
+        command.current_dir(&work).env("PATH", path).env_remove("HOIST_HOST");
+        command.env("HOIST_DATA_ROOT", host.data_root()).env("HOIST_RUN_ROOT", host.run_root());
+        command
+    };
+    Shell { start: &start, work: work.clone(), definitions: String::new() }.follow(page);
 }

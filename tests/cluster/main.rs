@@ -5,6 +5,7 @@
 mod support;
 
 mod faults;
+mod gpu_lab;
 mod images;
 mod job_users;
 mod jobs;

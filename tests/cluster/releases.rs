@@ -85,7 +85,10 @@ services:
 #[test]
 fn a_paused_update_keeps_the_earlier_release_running() {
     let shop = ShopLab::new(1, 0);
-    shop.m1("service create -q --name web --replicas 2 --restart-delay 100ms --init busybox sleep 1000").ok();
+    shop.m1(
+        "service create -q --name web --replicas 2 --restart-delay 100ms --update-delay 1m --init busybox sleep 1000",
+    )
+    .ok();
     assert_ne!(shop.m1("service update -q --args false web").code, 0);
     shop.wait_for("m1", "service inspect -f {{.UpdateStatus.State}} web", "paused");
     let sleeping = || shop.shell("m1", "hoist ps --no-trunc --format '{{.ID}} {{.Command}}' | grep sleep").stdout;

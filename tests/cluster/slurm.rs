@@ -163,7 +163,7 @@ fn steps_run_on_all_tasks() {
     let wrote = host.hoist(&["job", "logs", "--rank", "0", "2"]).ok();
     let mut lines: Vec<&str> = wrote.lines().collect();
     lines[3..].sort_unstable();
-    assert_eq!(lines, ["once on 2", "job-2.1", "job-2.2", "0 job-2.1", "1 job-2.2"]);
+    assert_eq!(lines, ["once on 2", "job-2-n1", "job-2-n2", "0 job-2-n1", "1 job-2-n2"]);
 }
 
 #[test]
@@ -255,9 +255,9 @@ fn slurm_commands_print_output_that_scripts_can_parse() {
     assert_eq!(job("sbatch", &["--wait", ".command.run"]), "Submitted batch job 5\n");
     assert_eq!(fs::read_to_string(host.path().join(".command.log")).unwrap(), "ran\n");
     assert!(job("squeue", &["--noheader", "-o", "%i %t", "-t", "all", "-u", "root"]).ends_with("\n5 CD\n"));
-    // Queries of seff and of users, with fields that have no equivalent here.
-    let rows = job("sacct", &["-XPnj5", "--format=JobID,MaxRSS,AveDiskRead,TRESUsageInMax,NCPUS,Timelimit"]);
-    assert_eq!(rows, "5||||1|01:00:00\n");
+    // Fields that have no equivalent here are empty.
+    let rows = job("sacct", &["-XPnj5", "--format=JobID,AveDiskRead,NCPUS,Timelimit"]);
+    assert_eq!(rows, "5||1|01:00:00\n");
     assert!(slurm(&host, "sacct", &["-j5", "--format=Nosuch"]).fails(125).contains("Nosuch"));
     let shown: serde_json::Value = serde_json::from_str(&job("squeue", &["--json", "-tall", "-j5"])).unwrap();
     let one = &shown["jobs"][0];
@@ -311,10 +311,9 @@ fn slurm_options_are_applied_ignored_or_refused() {
     assert!(told.contains("ignoring options") && told.contains("--mail-type, --wckey"), "{told}");
     for (option, words) in [
         ("--licenses=matlab", "--licenses is not supported"),
-        ("--constraint=a|b", "expected features"),
+        ("--constraint=a|b&c", "expected features"),
         ("hetjob", "heterogeneous jobs are not supported"),
         ("--gres=fpga:1", "the only supported resource is gpu"),
-        ("--container-image=/x.sqsh", "enroot files cannot be used"),
         ("--time=soon", "invalid --time"),
         ("--nosuch", "unknown option --nosuch"),
     ] {

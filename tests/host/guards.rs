@@ -63,7 +63,9 @@ fn other_users_cannot_read_daemon_files() {
     let open = |host: &TestHost| {
         let mut seen = seen_by_others(&[&data, &run_root]);
         // The run root must be accessible because of the socket, and the daemon's process id is not secret.
-        seen.retain(|path| *path != run_root.display().to_string() && !path.ends_with("/hoist.pid"));
+        // `job-commands` only has a link to the queue's public socket.
+        let public = [run_root.clone(), run_root.join("hoist.pid"), run_root.join("job-commands")];
+        seen.retain(|path| public.iter().all(|public| public.as_os_str() != path.as_str()));
         assert!(host.hoist(&["ps"]).ok().contains("runs"));
         seen
     };

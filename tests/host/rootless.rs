@@ -212,6 +212,30 @@ fn subordinate_ids_are_used_when_available() {
 }
 
 #[test]
+fn containers_can_keep_the_users_id_and_groups() {
+    for (id, subordinate) in [(64120, "tester:3100000:65536\n"), (64121, "")] {
+        let data = "mkdir -m 750 data; echo cats >data/set; chgrp 64122 data";
+        let user = TestUser::on(id, subordinate, data);
+        // The daemon must be started by a login that is in the group.
+        run(std::process::Command::new("kill").arg(user.daemon())).ok();
+        assert!(wait_until(|| user.daemon().is_empty()));
+        let hoist = |line: &str| {
+            let mut command = user.command_in_groups("64122", "sh");
+            run(command.args(["-ec", &format!("ulimit -l 64; ../hoist {line}")]))
+        };
+        let data = format!("-v {}/data:/data", user.root.path().display());
+        assert_eq!(hoist(&format!("run --rm --group-add keep-groups {data} busybox cat /data/set")).ok(), "cats\n");
+        hoist(&format!("run -d --name me --as-me {data} busybox sh -c 'id -u >made; sleep 600'")).ok();
+        assert_eq!(hoist("exec me sh -c 'id -u; cat /data/set'").ok(), format!("{id}\ncats\n"));
+        assert_eq!(hoist("exec -u 0 me id -u").ok(), "0\n");
+        let made = user.home().join("made");
+        assert!(wait_until(|| fs::read_to_string(&made).is_ok_and(|text| text == format!("{id}\n"))));
+        assert_eq!(fs::metadata(made).unwrap().uid(), id);
+        assert_eq!(hoist("run --rm --ulimit memlock=-1 busybox sh -c 'ulimit -l'").ok(), "64\n");
+    }
+}
+
+#[test]
 fn delegated_cgroup_limits_containers() {
     let user = TestUser::plain(64109);
     let pure = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();

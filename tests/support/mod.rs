@@ -5,6 +5,7 @@
 pub mod cluster;
 pub mod lab;
 pub mod shop;
+pub mod site;
 pub mod user;
 
 use std::{

@@ -70,9 +70,15 @@ impl TestUser {
     }
 
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+        self.command_in_groups("", program)
+    }
+
+    /// Returns a command of the user with supplementary groups, which are separated by commas.
+    pub fn command_in_groups(&self, groups: &str, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = self.as_root("setpriv");
         let id = self.id.to_string();
-        command.args(["--reuid", &id, "--regid", &id, "--clear-groups", "env", "-i", "-C"]).arg(self.home());
+        let groups = if groups.is_empty() { "--clear-groups".to_owned() } else { format!("--groups={groups}") };
+        command.args(["--reuid", &id, "--regid", &id, &groups, "env", "-i", "-C"]).arg(self.home());
         command.arg("PATH=/usr/sbin:/usr/bin:/sbin:/bin").arg(format!("HOME={}", self.home().display()));
         command.arg(format!("XDG_RUNTIME_DIR={}", self.root.path().join("run").display())).arg(program);
         command

@@ -54,10 +54,21 @@ impl AvailableIds {
     }
 }
 
+/// The value of `--group-add` with which the process of a rootless container keeps the groups that its user has outside.
+pub const KEEP_GROUPS: &str = "keep-groups";
+/// Stands for [`KEEP_GROUPS`] as a process's only additional group. As in chown(2), -1 means no change.
+pub const UNCHANGED_GROUPS: [u32; 1] = [u32::MAX];
+
 /// Parses a line of a map (user_namespaces(7)): the first id inside, the first id outside, and the number of ids.
 fn range(line: &str) -> Option<[u32; 3]> {
     let mut numbers = line.split_whitespace().map(str::parse);
     Some([numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?])
+}
+
+/// Returns the user id that root of this process's user namespace has outside of it: the owner of a rootless daemon.
+pub fn owner_uid() -> Option<u32> {
+    let map = std::fs::read_to_string("/proc/self/uid_map").ok().filter(|_| AvailableIds::are_mapped())?;
+    map.lines().filter_map(range).find_map(|[inside, outside, _]| (inside == 0).then_some(outside))
 }
 
 /// Returns the highest group id that this process can use.

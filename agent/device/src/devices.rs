@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hoist_choice::{DeviceHold, DeviceKey, DeviceLedger, DevicePool, DeviceShare, GpuFallbacks, choose_all};
-use hoist_proto::spec::{DeviceKind, DeviceMetrics, DeviceRequest, DeviceUsageTotals, LocalDeviceClaim};
+use hoist_proto::spec::{DeviceKind, DeviceMetrics, DeviceReport, DeviceRequest, DeviceUsageTotals, LocalDeviceClaim};
 
 use crate::cdi::{self, CdiSpec, SPEC_DIRS};
 use crate::grant::{self, DeviceGrant};
@@ -424,6 +424,11 @@ impl DeviceManager {
     /// Returns how much a holder has used its devices so far.
     pub fn usage_of(&self, holder: &str) -> DeviceUsageTotals {
         self.books().uses.of(holder)
+    }
+
+    /// Returns how much a holder has used each of its devices so far.
+    pub fn usage_by_device(&self, holder: &str) -> Vec<DeviceReport> {
+        self.books().uses.by_device(holder)
     }
 
     /// Returns the device usage of all current and former holders that are `interesting`, and forgets the others.

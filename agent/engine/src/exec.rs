@@ -13,7 +13,7 @@ use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerStatus, ExecInfo, ExecSpec, TerminalSize};
 use crate::record::signal_number;
-use crate::rootfs::{LayerUnion, resolve_run_as, resolve_user};
+use crate::rootfs::{LayerUnion, resolve_job_user, resolve_user};
 use crate::spec::{ProcessInput, capabilities, process, with_home};
 use crate::streams::{AttachedStreams, StreamKind};
 use crate::{EngineError, Result};
@@ -185,7 +185,7 @@ impl RunningExec {
                     record.name, run_as.uid
                 )));
             }
-            Some(run_as) => resolve_run_as(&root, run_as)?,
+            Some(run_as) => resolve_job_user(&engine.container_dir(&record.id), &root, run_as)?,
             None => resolve_user(&root, user_text, &record.spec.group_add)?,
         };
         let privileged = spec.privileged || record.spec.security.privileged;

@@ -88,6 +88,9 @@ pub struct ContainerRunState {
     /// The empty files that were created in the container to mount the devices' own files there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub device_places: Vec<String>,
+    /// What the last run of a job's container has used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<Box<hoist_proto::spec::RunReport>>,
 }
 
 /// The results of a health check.

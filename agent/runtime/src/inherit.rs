@@ -54,6 +54,29 @@ pub fn unread_by_peer(socket: impl AsFd) -> io::Result<usize> {
     Ok(usize::try_from(count).unwrap_or(0))
 }
 
+/// Returns the supplementary groups that the process at the other end of a Unix socket had when it connected.
+///
+/// # Errors
+/// Fails if the descriptor is not a connected Unix socket.
+pub fn peer_groups(socket: impl AsFd) -> io::Result<Vec<u32>> {
+    const GROUP_BYTES: libc::socklen_t = 4;
+    let mut groups = vec![0_u32; 64];
+    loop {
+        let mut bytes = groups.len() as libc::socklen_t * GROUP_BYTES;
+        let (fd, buffer) = (socket.as_fd().as_raw_fd(), groups.as_mut_ptr().cast());
+        // SAFETY: the kernel writes at most `bytes` to the buffer, which has this size. No safe wrapper has this option.
+        let result = unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_PEERGROUPS, buffer, &raw mut bytes) };
+        let error = (result != 0).then(io::Error::last_os_error);
+        groups.resize((bytes / GROUP_BYTES) as usize, 0);
+        match error {
+            None => return Ok(groups),
+            // The list never changes, and the buffer now has its size.
+            Some(error) if error.raw_os_error() == Some(libc::ERANGE) => {}
+            Some(error) => return Err(error),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::{

@@ -1,4 +1,4 @@
-//! Garbage-collects the logs of old tasks, and the images of a service's earlier releases.
+//! Garbage-collects the logs of old tasks, the images of a service's earlier releases, and users' private images.
 //!
 //! An image is collected only if it provably belongs to an earlier release of a service: a task of the service ran it
 //! here, or `up` built it for the service. An image that still has a name is kept, unless this agent fetched it under
@@ -13,7 +13,11 @@ use std::{
 
 use hoist_engine::ContainerListOptions;
 use hoist_image::{ContainerUse, ImageListFilter, ImageRemoveOptions, ImageSummary, Reference};
-use hoist_proto::{label, spec::Task};
+use hoist_proto::{
+    clock::Timestamp,
+    label,
+    spec::{Task, private_image_owner},
+};
 use hoist_toolbox::{blocking, chain, json};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -24,6 +28,9 @@ use crate::identity;
 const RELEASES_FILE: &str = "releases.json";
 /// How long to wait after a change, so that a rolling update is handled in a single pass.
 const COLLECT_DELAY: Duration = Duration::from_secs(10);
+
+/// How long an image that a user has sent is kept after its last submission, even if no job has it any longer.
+const PRIVATE_IMAGE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The images that tasks have used on this node, by id.
 pub(super) type ReleaseImages = BTreeMap<String, ReleaseImage>;
@@ -65,6 +72,9 @@ impl EngineMachine {
                     && let Err(error) = self.collect_images().await
                 {
                     tracing::debug!(error, "cannot collect the images of earlier releases now");
+                }
+                if let Err(error) = self.collect_private_images().await {
+                    tracing::debug!(error, "cannot collect the private images of users now");
                 }
                 self.inner.may_collect.notified().await;
             }
@@ -112,6 +122,35 @@ impl EngineMachine {
         };
         let path = self.inner.dir.join(RELEASES_FILE);
         blocking(move || identity::write(&path, &bytes)).await.map_err(|error| error.to_string())
+    }
+
+    async fn collect_private_images(&self) -> Result<(), String> {
+        let images = self.inner.engine.images();
+        let mut expired = Vec::new();
+        for listed in images.list(&ImageListFilter::default()).await.map_err(|error| chain(&error))? {
+            let names = listed.repo_tags.into_iter().filter(|name| private_image_owner(name).is_some());
+            for name in names {
+                let tagged = images.get(&name).await.ok().and_then(|image| image.last_tagged);
+                if tagged.is_none_or(|at| at.duration_until(Timestamp::now()).unsigned_abs() > PRIVATE_IMAGE_RETENTION)
+                {
+                    expired.push((name, listed.id.to_string()));
+                }
+            }
+        }
+        if expired.is_empty() {
+            return Ok(());
+        }
+        let (in_use, used_by) = (self.ask_in_use().await?, self.image_users().await?);
+        for (name, _) in
+            expired.iter().filter(|(name, id)| !in_use.images.contains(id) && !in_use.images.contains(name))
+        {
+            // This fails as long as a finished job still has its container.
+            let options = ImageRemoveOptions { used_by: used_by.clone(), ..ImageRemoveOptions::default() };
+            if images.remove(name, options).await.is_ok() {
+                tracing::info!(image = name, "removed a private image that no job uses");
+            }
+        }
+        Ok(())
     }
 
     /// Returns the service that an image belongs to, unless a user has given it a name.

@@ -43,9 +43,7 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
 /// Adds the other resources that GPU programs need, and would have outside a container: PyTorch's loaders pass data
 /// through `/dev/shm`, and NCCL reaches the GPUs of other nodes over InfiniBand, using locked memory.
 fn equip(spec: &mut ContainerSpec, infiniband: &Path) {
-    let machine = rustix::system::sysinfo();
-    // Half of the machine's memory, the kernel's default for a tmpfs. Its content counts as the container's memory.
-    spec.shm_size = spec.shm_size.or(Some(machine.totalram.saturating_mul(u64::from(machine.mem_unit)) / 2));
+    enlarge_shared_memory(spec);
     if !spec.ulimits.iter().any(|limit| limit.name == "memlock") {
         let may_raise = capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::SYS_RESOURCE));
         let own = getrlimit(Resource::Memlock).maximum.and_then(|most| i64::try_from(most).ok());
@@ -58,6 +56,13 @@ fn equip(spec: &mut ContainerSpec, infiniband: &Path) {
         let host = infiniband.to_string_lossy().into_owned();
         spec.resources.devices.push(DeviceMapping { host, ..DeviceMapping::default() });
     }
+}
+
+/// Lets `/dev/shm` take half of the machine's memory, the kernel's default for a tmpfs, unless its size is given. Its
+/// content counts as the container's memory.
+pub(super) fn enlarge_shared_memory(spec: &mut ContainerSpec) {
+    let machine = rustix::system::sysinfo();
+    spec.shm_size = spec.shm_size.or(Some(machine.totalram.saturating_mul(u64::from(machine.mem_unit)) / 2));
 }
 
 /// Returns whether a container was created for the task's current devices.

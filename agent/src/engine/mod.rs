@@ -3,7 +3,7 @@
 //!
 //! - `start` has the agent's settings, and starts it.
 //! - `container` and `prepare` have the steps of a task; `template`, `labels` and `devices` complete its container's
-//!   definition, and `status` reads the container's state.
+//!   definition, as `script` does for the scripts of jobs, and `status` reads the container's state.
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
@@ -24,6 +24,7 @@ mod networks;
 mod prepare;
 mod pull;
 mod resources;
+mod script;
 mod secrets;
 mod start;
 mod status;
@@ -32,7 +33,7 @@ mod template;
 use std::{
     collections::HashMap,
     io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError, Weak},
     time::{Duration, Instant},
 };
@@ -41,7 +42,7 @@ use hoist_engine::{Engine, EventSubscription};
 use hoist_proto::{
     id::{NodeId, ServiceId},
     label::TASK,
-    spec::{ClusterNetwork, ClusterVolume, ContainerSpec, DeviceKind, JobBatch, Mount, NodeDescription},
+    spec::{ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription},
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
@@ -80,6 +81,7 @@ struct EngineMachineInner {
     image_nodes: Arc<dyn ImageNodes>,
     /// The agent's own directory.
     dir: PathBuf,
+    program: script::OwnProgram,
     /// Containers whose events tasks wait for, by id.
     watched: Mutex<HashMap<String, Weak<Notify>>>,
     /// Anonymous volumes of containers that were removed to be recreated, by service and slot.
@@ -119,6 +121,7 @@ impl EngineMachine {
             may_collect: Notify::new(),
             volumes_changed: Notify::new(),
             dir,
+            program: script::OwnProgram::new(),
             watched: Mutex::default(),
             left: Mutex::default(),
             described: Mutex::default(),
@@ -149,19 +152,6 @@ impl EngineMachine {
             if is_gone {
                 self.inner.resources.on_container_removed().await;
             }
-        }
-    }
-
-    /// Mounts this node's copy of the binary that runs job steps.
-    fn mount_steps_binary(&self, spec: &mut ContainerSpec) {
-        let named = |mount: &&mut Mount| mount.source.as_deref() == Some(JobBatch::HELPER_MOUNT_SOURCE);
-        for mount in spec.mounts.iter_mut().filter(named) {
-            let name = Path::new(JobBatch::HELPER_FILE).file_name().unwrap_or_default();
-            let path = self.inner.dir.join(name).display().to_string();
-            if let Some(run_as) = &mut spec.run_as {
-                run_as.trusted.push(path.clone());
-            }
-            mount.source = Some(path);
         }
     }
 

@@ -82,7 +82,7 @@ impl EngineMachine {
         let strictly = task.project.is_none() && !spec.labels.contains_key(label::JOB);
         values.fill(&mut spec, strictly)?;
         self.fill_files(&mut spec, &values)?;
-        self.mount_steps_binary(&mut spec);
+        self.equip_script(&mut spec).await;
         say_where_it_runs(&mut spec, task);
         match self.inner.engine.create(spec).await {
             Ok(created) => {
@@ -135,6 +135,10 @@ impl EngineMachine {
     async fn fetch(&self, order: &PrepareRequest) -> Result<Option<String>, PrepareError> {
         let task = &order.task;
         let container = &task.spec.container;
+        if container.run_as.as_ref().is_some_and(|run_as| run_as.node_files) {
+            self.ensure_node_image().await?;
+            return Ok(None);
+        }
         let images = self.inner.engine.images().clone();
         let there = if container.platform.is_none() { images.get(&container.image).await.ok() } else { None };
         let id = task.spec.image.as_ref().filter(|_| container.platform.is_none());

@@ -53,6 +53,7 @@ fn ended(container: &Container, status: &mut TaskStatus) {
     let state = &container.state;
     let code = state.exit_code.unwrap_or(0);
     status.exit_code = Some(code);
+    status.report.clone_from(&state.report);
     status.addresses.clear();
     status.ports.clear();
     // In Swarm, a task whose container is killed has failed, so `on-failure` replaces it.

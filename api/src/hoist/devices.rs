@@ -150,9 +150,11 @@ fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]) -> D
 /// The parameter `node` selects another node of the cluster.
 pub async fn set_aside(
     With(state): With<ApiState>,
+    peer: ClientIdentity,
     params: QueryParams,
     JsonBody(one): JsonBody<DeviceSelectionBody>,
 ) -> Result<Response, ApiError> {
+    check_may_drain(&state, &peer)?;
     if let Some(answer) = elsewhere(&state, &params, "/hoist/v1/devices/aside", &one).await? {
         return Ok(answer);
     }
@@ -165,9 +167,11 @@ pub async fn set_aside(
 
 pub async fn take_back(
     With(state): With<ApiState>,
+    peer: ClientIdentity,
     params: QueryParams,
     JsonBody(one): JsonBody<DeviceSelectionBody>,
 ) -> Result<Response, ApiError> {
+    check_may_drain(&state, &peer)?;
     if let Some(answer) = elsewhere(&state, &params, "/hoist/v1/devices/return", &one).await? {
         return Ok(answer);
     }
@@ -175,6 +179,17 @@ pub async fn take_back(
     let work = move || devices.make_available(&one.kind, &one.name);
     blocking(work).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Refuses unprivileged users who are not admins of the queue. Only a manager knows who is one.
+fn check_may_drain(state: &ApiState, peer: &ClientIdentity) -> Result<(), ApiError> {
+    if !peer.is_unprivileged() || state.member.control().is_some_and(|control| control.is_queue_admin(&peer.caller())) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        StatusCode::FORBIDDEN,
+        "only root, or an admin of the queue on a manager, can drain or return a device",
+    ))
 }
 
 /// Forwards the request if it names another node.

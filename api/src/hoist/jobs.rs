@@ -8,14 +8,17 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use hoist_proto::spec::{
-    CronSpec, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueSpec, RecurringJob, SubmittedJob,
-    Task, UsageRow,
+    CronSpec, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueNodeChange, QueueSpec,
+    RecurringJob, SubmittedJob, Task, TaskImage, UsageRow,
 };
 
 use crate::{
     ApiState, body::NullPreservingBody, client_identity::ClientIdentity, docker::auth, error::ApiError,
     params::QueryParams, proxy::origin_node,
 };
+
+/// The length of an image's id as lists show it.
+const SHORT_ID_DIGITS: usize = 12;
 
 /// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs.
 pub async fn list(
@@ -38,14 +41,24 @@ pub async fn submit(
     headers: HeaderMap,
     NullPreservingBody(mut request): NullPreservingBody<JobRequest>,
 ) -> Result<(StatusCode, Json<SubmittedJob>), ApiError> {
-    with_image(&state, &headers, &mut request.spec).await?;
+    with_image(&state, &peer, &headers, &mut request.spec).await?;
     let submitted = state.control()?.submit(peer.caller(), request).await?;
     Ok((StatusCode::CREATED, Json(submitted)))
 }
 
 /// Adds the information that the job's nodes need to pull its image.
-async fn with_image(state: &ApiState, headers: &HeaderMap, spec: &mut JobSpec) -> Result<(), ApiError> {
+async fn with_image(
+    state: &ApiState,
+    peer: &ClientIdentity,
+    headers: &HeaderMap,
+    spec: &mut JobSpec,
+) -> Result<(), ApiError> {
     spec.image = state.member.resolve_task_image(&spec.container.image, origin_node(headers).as_ref()).await;
+    let text = spec.container.image.trim_start_matches("sha256:");
+    let is_guess =
+        |image: &TaskImage| text.len() < SHORT_ID_DIGITS && image.id.trim_start_matches("sha256:").starts_with(text);
+    // A few digits could be those of another user's private image.
+    spec.image = spec.image.take().filter(|image| !peer.is_unprivileged() || !is_guess(image));
     spec.registry_auth = auth::raw_registry_auth(headers)?;
     Ok(())
 }
@@ -95,7 +108,7 @@ pub async fn add_cron(
     headers: HeaderMap,
     NullPreservingBody(mut spec): NullPreservingBody<CronSpec>,
 ) -> Result<(StatusCode, Json<String>), ApiError> {
-    with_image(&state, &headers, &mut spec.request.spec).await?;
+    with_image(&state, &peer, &headers, &mut spec.request.spec).await?;
     Ok((StatusCode::CREATED, Json(state.control()?.add_cron(peer.caller(), spec).await?)))
 }
 
@@ -198,7 +211,7 @@ pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<
     let (control, caller) = (state.control()?, peer.caller());
     let mut rules = control.queue_spec();
     if !control.can_see_all_users(&caller) {
-        rules.users.retain(|user, _| *user == caller.user);
+        rules.users.retain(|user, _| *user == caller.user || user == QueueSpec::EVERYONE);
     }
     Ok(Json(rules))
 }
@@ -206,6 +219,27 @@ pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<
 /// `GET /hoist/v1/queue/nodes`: the nodes, with the information that users need to submit jobs.
 pub async fn nodes(With(state): With<ApiState>) -> Result<Json<Vec<QueueNode>>, ApiError> {
     Ok(Json(state.control()?.queue_nodes()))
+}
+
+/// `POST /hoist/v1/queue/nodes/{name}`: makes a node accept no new jobs, or accept them again.
+pub async fn change_node(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    Path(name): Path<String>,
+    NullPreservingBody(change): NullPreservingBody<QueueNodeChange>,
+) -> Result<StatusCode, ApiError> {
+    state.control()?.pause_queue_node(peer.caller(), &name, change).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `POST /hoist/v1/queue/check`: answers whether the queue would accept a job.
+pub async fn check(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    NullPreservingBody(request): NullPreservingBody<JobRequest>,
+) -> Result<StatusCode, ApiError> {
+    state.control()?.check_job(peer.caller(), request).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// `PUT /hoist/v1/queue`.

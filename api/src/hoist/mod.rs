@@ -5,7 +5,7 @@
 //! - [`connect`]: connections to ports in containers.
 //! - [`dashboard`]: turns the dashboard on and off.
 //! - [`devices`]: the devices, their activity and their holders; sets devices aside.
-//! - [`jobs`]: jobs, the queue's rules, and usage.
+//! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
 //! - [`logs`]: finds lines in the logs of containers.
 //! - [`network`]: problems on this machine that keep containers from the network.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
@@ -19,6 +19,7 @@ pub mod connect;
 pub mod dashboard;
 pub mod devices;
 pub mod exec;
+pub mod job_images;
 pub mod jobs;
 pub mod logs;
 pub mod network;

@@ -21,6 +21,9 @@ use crate::{
 /// Allowed requests other than those about jobs: clients send them first.
 const HANDSHAKE_PATHS: [&str; 2] = ["/_ping", "/version"];
 
+/// The beginnings of the routes that commands inside a job may use.
+const JOB_PATHS: [&str; 4] = ["/hoist/v1/jobs", "/hoist/v1/queue", "/hoist/v1/usage", "/containers/{id}/kill"];
+
 /// Rejects what unprivileged users may not do, and lets all other requests continue.
 pub async fn admit(With(state): With<ApiState>, request: Request, next: Next) -> Response {
     let peer = ClientIdentity::of_request(request.extensions(), request.headers());
@@ -60,7 +63,22 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
         request.headers_mut().insert(hoist_docker::JOB_CONTAINER_HEADER, HeaderValue::from_static("true"));
         return Ok(request);
     };
-    if !control.queue_spec().unprivileged {
+    let mut caller = peer.caller();
+    if let Some(token) = request.headers().get(hoist_docker::JOB_TOKEN_HEADER) {
+        // The job may have started a moment ago.
+        state.member.caught_up().await;
+        let of_job = token
+            .to_str()
+            .ok()
+            .zip(caller.run_as.as_ref())
+            .and_then(|(token, process)| control.job_caller(token, process));
+        let Some(of_job) = of_job else { return refuse("the job that makes this request is no longer running") };
+        if !JOB_PATHS.iter().any(|path| route.path.starts_with(path)) {
+            return refuse("this is not available inside a job");
+        }
+        caller = of_job;
+        client_identity::mark_from_job(&mut request, caller.clone());
+    } else if !control.queue_spec().unprivileged {
         return refuse(
             "only root and the group of the daemon's socket may use this queue. An admin can let everyone submit jobs, \
              which then run as their own user: set unprivileged: true in hoist queue rules",
@@ -71,8 +89,7 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
         let (container, whole) = workers::container(named, request).await?;
         request = whole;
         let enters = named == ContainerLocator::InBody
-            || ["attach", "connect", "resize"].iter().any(|verb| path.ends_with(verb));
-        let caller = peer.caller();
+            || ["attach", "connect", "kill", "resize"].iter().any(|verb| path.ends_with(verb));
         if !container.is_some_and(|container| control.may_use(&caller, &container, enters)) {
             return Err(ApiError::not_found("none of your jobs has such a container"));
         }

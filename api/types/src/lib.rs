@@ -28,5 +28,8 @@ pub const STALE_HEADER: &str = "hoist-stale";
 /// Marks a request to a container that belongs to a job, which may run anywhere.
 pub const JOB_CONTAINER_HEADER: &str = "hoist-of-job";
 
+/// The secret with which a command inside a job acts as the job's owner.
+pub const JOB_TOKEN_HEADER: &str = "hoist-job-token";
+
 /// Marks a response with a container's log whose oldest lines were deleted by rotation.
 pub const LOG_TRUNCATED_HEADER: &str = "hoist-log-cut";

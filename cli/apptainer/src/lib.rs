@@ -8,7 +8,7 @@
 //!   them. `switches` accepts values after flags that need none.
 //! - `container` plans and starts containers, `instance` those in the background, which `job` ends with a batch job.
 //! - `image` finds or downloads images and unpacks them once to the caller's cache; `build` creates new ones.
-//! - `sif` and `squashfs` read and write `.sif` files.
+//! - `sif` and `squashfs` read and write `.sif` files. [`for_jobs`] unpacks them for the job queue.
 #![deny(unsafe_code)]
 
 mod args;
@@ -16,6 +16,7 @@ mod build;
 mod console;
 mod container;
 mod failure;
+pub mod for_jobs;
 mod image;
 mod inspect;
 mod instance;

@@ -209,7 +209,7 @@ pub struct JobFlags {
     /// Run this script; lines at its top that begin with #HOIST or #SBATCH set flags
     #[arg(long, value_name = "FILE")]
     pub script: Option<PathBuf>,
-    /// Image for a --script that does not name one [env: HOIST_IMAGE]
+    /// Image for a --script that does not name one: a name, a .sif file or an archive [env: HOIST_IMAGE]
     #[arg(long, value_name = "IMAGE")]
     pub image: Option<String>,
     /// Run a service of a compose file; its x-hoist-job key sets flags
@@ -432,11 +432,15 @@ pub enum QueueCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist usage --since 2026-11-01
-  hoist usage --by project --format csv")]
+  hoist usage --by project,user --format csv
+  hoist usage --waste")]
 pub struct UsageArgs {
-    /// Group by user, project or day
-    #[arg(long, value_name = "WHAT", default_value = "user", value_parser = ["user", "project", "day"])]
-    pub by: String,
+    /// Group by user, project, day or gpu (the model), or by several, separated by commas
+    #[arg(long, value_name = "WHAT", default_value = "user", value_delimiter = ',', value_parser = ["user", "project", "day", "gpu"])]
+    pub by: Vec<String>,
+    /// Rank by the hours in which GPUs were held but idle
+    #[arg(long)]
+    pub waste: bool,
     /// First day to include: YYYY-MM-DD
     #[arg(long, value_name = "DAY")]
     pub since: Option<String>,

@@ -410,6 +410,9 @@ top_level! {
     /// List projects and their shares as Slurm does
     #[command(display_order = 5, hide = true, disable_help_flag = true)]
     Sshare(job::SlurmArgs),
+    /// Show how much of its resources a job has used, as Slurm's seff does
+    #[command(display_order = 5, hide = true, disable_help_flag = true)]
+    Seff(job::SlurmArgs),
     /// Show and change jobs as Slurm does
     #[command(display_order = 5, hide = true, disable_help_flag = true)]
     Scontrol(job::SlurmArgs),

@@ -54,6 +54,7 @@ pub fn is_for_queue(command: &Command) -> bool {
             | C::Sacct(_)
             | C::Sacctmgr(_)
             | C::Sshare(_)
+            | C::Seff(_)
             | C::Scontrol(_)
     )
 }
@@ -84,6 +85,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Sacct(args) => job::slurm::run(cx, "sacct", args).await,
         C::Sacctmgr(args) => job::slurm::run(cx, "sacctmgr", args).await,
         C::Sshare(args) => job::slurm::run(cx, "sshare", args).await,
+        C::Seff(args) => job::slurm::run(cx, "seff", args).await,
         C::Scontrol(args) => job::slurm::run(cx, "scontrol", args).await,
         C::Run(args) => container::run::run(cx, args).await,
         C::Create(args) => container::create::run(cx, args).await,

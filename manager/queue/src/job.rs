@@ -48,6 +48,8 @@ pub enum TaskSpread {
     Packed,
     /// All on one node.
     OneNode,
+    /// Each task on a separate node, which other jobs may use as well.
+    OnePerNode,
     /// Each task on a separate node, which no other job uses.
     WholeNodes,
 }

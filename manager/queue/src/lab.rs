@@ -126,6 +126,7 @@ impl NodeInventory {
 
     /// Places as many tasks on a node as fit there, but at most `most`.
     pub(crate) fn place(&self, shape: &JobShape, node: usize, room: &NodeCapacity, most: u32) -> NodePlacement {
+        let most = if shape.spread == TaskSpread::OnePerNode { most.min(1) } else { most };
         let mut tasks = shape.each.times_in(&room.amount, most);
         let mut picks = Vec::new();
         let mut parts = Vec::new();
@@ -142,7 +143,9 @@ impl NodeInventory {
         }
         let takes = match shape.spread {
             TaskSpread::WholeNodes => self.nodes[node].total.clone(),
-            TaskSpread::Packed | TaskSpread::OneNode => NodeCapacity { amount: shape.each.times(tasks), parts },
+            TaskSpread::Packed | TaskSpread::OneNode | TaskSpread::OnePerNode => {
+                NodeCapacity { amount: shape.each.times(tasks), parts }
+            }
         };
         NodePlacement { node, tasks, takes, picks }
     }

@@ -51,7 +51,7 @@ impl PlacementRules<'_> {
         match shape.spread {
             TaskSpread::WholeNodes => self.find_whole(lab, shape, leading),
             TaskSpread::OneNode => self.find_one(lab, shape, leading, shape.tasks, &[]).map(|one| vec![one]),
-            TaskSpread::Packed => self.find_packed(lab, shape, leading),
+            TaskSpread::Packed | TaskSpread::OnePerNode => self.find_packed(lab, shape, leading),
         }
     }
 
@@ -209,11 +209,12 @@ pub fn why_unsatisfiable(lab: &NodeInventory, shape: &JobShape, members: &[bool]
         });
     }
     let most = |place: &usize| match shape.spread {
-        TaskSpread::WholeNodes => fits(*place, 1),
+        TaskSpread::WholeNodes | TaskSpread::OnePerNode => fits(*place, 1),
         TaskSpread::Packed | TaskSpread::OneNode => fits(*place, shape.tasks),
     };
     let room: u32 = candidates.iter().map(most).fold(0, u32::saturating_add);
-    let how = if shape.spread == TaskSpread::WholeNodes { ", each on a separate node," } else { "" };
+    let is_spread = matches!(shape.spread, TaskSpread::WholeNodes | TaskSpread::OnePerNode);
+    let how = if is_spread { ", each on a separate node," } else { "" };
     (shape.spread != TaskSpread::OneNode && room < shape.tasks).then(|| UnsatisfiableRequest {
         reason: format!(
             "{} tasks with {} each{how} exceed the total capacity of all nodes",

@@ -17,7 +17,7 @@ use hoist_store::{Store, StoreError};
 use tonic::{Request, Response, Status};
 
 use super::issue;
-use crate::{caller, leader::Leadership, members, peers, protocol_version};
+use crate::{caller, hash::is_same_secret, leader::Leadership, members, peers, protocol_version};
 
 /// The maximum size of a message in bytes.
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
@@ -32,11 +32,6 @@ pub(crate) struct MembershipService {
     pub(crate) store: Store,
     pub(crate) raft: Raft,
     pub(crate) leadership: Leadership,
-}
-
-/// Compares two strings in constant time, so that timing does not reveal how much of them is equal.
-fn same(one: &str, other: &str) -> bool {
-    one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |odd, (a, b)| odd | (a ^ b)) == 0
 }
 
 fn too_few() -> Status {
@@ -93,10 +88,10 @@ impl MembershipService {
     /// Returns the role that a secret grants.
     fn role(&self, cluster: &Cluster, secret: &str, from: Option<&PeerInfo>) -> Result<Role, Status> {
         let pki = cluster.pki.as_ref().ok_or_else(|| Status::failed_precondition("no nodes can join this cluster"))?;
-        if same(secret, &pki.manager_secret) {
+        if is_same_secret(secret, &pki.manager_secret) {
             return Ok(Role::Manager);
         }
-        if same(secret, &pki.worker_secret) {
+        if is_same_secret(secret, &pki.worker_secret) {
             return Ok(Role::Worker);
         }
         tracing::warn!(address = ?from.and_then(|peer| peer.address), "refused a node with an invalid join token");

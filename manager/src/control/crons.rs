@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hoist_proto::spec::{CronSpec, Queue, QueueCaller, RecurringJob};
 use hoist_store::Tx;
 
-use super::{ControlApi, ControlError, jobs::confine};
+use super::{ControlApi, ControlError, jobs::restrict};
 use crate::jobs::{can_see, check, is_admin, owner, queue, read_schedule};
 
 impl ControlApi {
@@ -15,9 +15,7 @@ impl ControlApi {
     /// Fails if the schedule, time zone or job is invalid, or if the name is already in use.
     #[hoist_toolbox::boxed]
     pub async fn add_cron(&self, caller: QueueCaller, mut spec: CronSpec) -> Result<String, ControlError> {
-        if let Some(run_as) = &caller.run_as {
-            confine(&mut spec.request, &caller.user, run_as)?;
-        }
+        self.inner.store.view(|tables| restrict(tables, &caller, &mut spec.request))?;
         let (schedule, zone) = read_schedule(&spec.schedule, &spec.zone).map_err(ControlError::invalid)?;
         let name = spec.request.spec.name.clone();
         if name.is_empty() {

@@ -1,26 +1,27 @@
 //! Jobs: submitting, listing, changing, holding, cancelling and requeueing them; and the queue's rules.
 
 mod confine;
+mod nested;
 mod nodes;
+mod rights;
 
 use std::sync::Arc;
 
+use hoist_proto::id::JobId;
 use hoist_proto::spec::{
     DeviceUsageTotals, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, JobStatus, Queue,
     QueueCaller, QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
 };
-use hoist_proto::{id::JobId, protocol::Protocol};
 use hoist_store::{Tables, Tx, WatchWakeup};
 
-pub(super) use confine::confine;
+pub(super) use rights::restrict;
 
 use super::{ControlApi, ControlError, query};
 use crate::{
     jobs::{
-        JOB, JobRequestError, can_see, check, check_priority, check_rules, drop_service, end, is_admin, queue, submit,
-        usage_of,
+        JOB, JobRequestError, accept, can_see, check, check_priority, check_rules, check_rules_are_supported,
+        device_model, drop_service, end, is_admin, queue, submit, usage_of,
     },
-    protocol_version,
     tasks::node_name,
 };
 
@@ -46,10 +47,18 @@ impl ControlApi {
     /// A job that can never run is refused at once; the error names the closest request that could.
     #[hoist_toolbox::boxed]
     pub async fn submit(&self, caller: QueueCaller, mut request: JobRequest) -> Result<SubmittedJob, ControlError> {
-        if let Some(run_as) = &caller.run_as {
-            confine(&mut request, &caller.user, run_as)?;
-        }
+        self.inner.store.view(|tables| restrict(tables, &caller, &mut request))?;
         self.inner.store.update(|tx| submit(tx, &caller, &request)).await.map_err(ControlError::from)
+    }
+
+    /// Checks a request without submitting it.
+    ///
+    /// # Errors
+    /// The same as for [`Self::submit`].
+    #[hoist_toolbox::boxed]
+    pub async fn check_job(&self, caller: QueueCaller, mut request: JobRequest) -> Result<(), ControlError> {
+        self.inner.store.view(|tables| restrict(tables, &caller, &mut request))?;
+        self.inner.store.update(|tx| accept(tx, &caller, &request).map(drop)).await.map_err(ControlError::from)
     }
 
     /// Returns the jobs that the caller may see, sorted by number.
@@ -103,14 +112,21 @@ impl ControlApi {
         caller.run_as.is_none() || self.inner.store.view(|tables| is_admin(tables, caller))
     }
 
+    /// Returns whether the caller is an admin of the queue.
+    pub fn is_queue_admin(&self, caller: &QueueCaller) -> bool {
+        self.inner.store.view(|tables| is_admin(tables, caller))
+    }
+
     /// Cancels jobs: stops running jobs, and prevents pending jobs from starting.
     #[hoist_toolbox::boxed]
     pub async fn cancel_jobs(&self, caller: QueueCaller, name: &str) -> Result<Vec<String>, ControlError> {
+        let by = caller.uid;
         self.change_jobs(caller, name, |tx, job| {
             if job.status.state.is_final() {
                 return Ok(false);
             }
             end(tx, job, JobState::Cancelled, "cancelled".into())?;
+            tx.modify::<Job>(&job.id, |job| job.status.cancelled_by = by)?;
             Ok(true)
         })
         .await
@@ -318,26 +334,7 @@ impl ControlApi {
                 if !is_admin(tx, &caller) {
                     return Err(ControlError::Forbidden("only an admin can change the queue's rules".into()));
                 }
-                for (given, what) in [(spec.workers, "workers: true"), (spec.max_priority.is_some(), "max_priority")] {
-                    if given {
-                        protocol_version::require(tx, Protocol::QUEUE_ACCESS_RULES, what)
-                            .map_err(ControlError::Precondition)?;
-                    }
-                }
-                if spec.unprivileged {
-                    protocol_version::require(tx, Protocol::RUN_AS, "unprivileged: true")
-                        .map_err(ControlError::Precondition)?;
-                }
-                if spec.node_grace_seconds.is_some() {
-                    protocol_version::require(tx, Protocol::NODE_GRACE, "node_grace_seconds")
-                        .map_err(ControlError::Precondition)?;
-                }
-                for (given, what) in [(spec.max_array, "max_array"), (spec.max_tasks, "max_tasks")] {
-                    if given.is_some() {
-                        protocol_version::require(tx, Protocol::QUEUE_SIZE_LIMITS, what)
-                            .map_err(ControlError::Precondition)?;
-                    }
-                }
+                check_rules_are_supported(tx, &spec)?;
                 let id = queue(tx)?.id;
                 tx.modify::<Queue>(&id, |queue| queue.spec = spec.clone())?;
                 Ok(())
@@ -360,6 +357,8 @@ impl ControlApi {
                     jobs: 1,
                     device_millis: used.device_millis,
                     cpu_millis: used.cpu_millis,
+                    model: device_model(tables, job),
+                    wait_millis: 0,
                     used: DeviceUsageTotals::default(),
                 });
             }
@@ -447,8 +446,10 @@ fn find_own(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc
 
 /// Finds the jobs with this name among those that the caller may see.
 fn find(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
+    let number = name.parse::<u64>().ok();
     let named = |job: &&Arc<Job>| {
-        job.label() == name || job.id.as_str() == name || job.number.to_string() == name || job.spec.name == name
+        let has_number = number.is_some_and(|number| job.number == number || job.unique_number() == Some(number));
+        has_number || job.label() == name || job.id.as_str() == name || job.spec.name == name
     };
     let seen = tables.jobs().iter().filter(named).filter(|job| can_see(tables, caller, &job.user));
     let mut found: Vec<Arc<Job>> = seen.cloned().collect();

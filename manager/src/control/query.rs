@@ -7,7 +7,10 @@ use std::{
 
 use hoist_proto::{
     id::NodeId,
-    spec::{HealthState, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
+    spec::{
+        FileMount, HealthState, JobBatch, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task,
+        TaskState,
+    },
 };
 use hoist_store::{RecordIndex, Tables, WatchWakeup};
 use tokio::sync::mpsc;
@@ -126,6 +129,10 @@ pub(super) fn without_credentials(task: &Task) -> Task {
     let mut task = task.clone();
     if task.spec.registry_auth.is_some() {
         Arc::make_mut(&mut task.spec).registry_auth = None;
+    }
+    let is_secret = |file: &FileMount| [JobBatch::TOKEN_FILE, JobBatch::STEP_KEY_FILE].contains(&file.target.as_str());
+    if task.spec.container.files.iter().any(is_secret) {
+        Arc::make_mut(&mut task.spec).container.files.retain(|file| !is_secret(file));
     }
     task
 }

@@ -5,6 +5,7 @@ use hoist_proto::{
     spec::{DeviceUsageTotals, FairShareRecord, Job, Queue, UsageRow},
 };
 use hoist_queue::{DecayingUsage, Millis};
+use hoist_store::Tables;
 
 use super::machines::devices_of;
 
@@ -27,17 +28,41 @@ pub(crate) fn usage_of(job: &Job, now: Timestamp) -> JobResourceUsage {
     }
 }
 
+/// Returns the model of the first device of a job's current attempt, or its kind if the model is unknown.
+pub(crate) fn device_model(tables: &Tables, job: &Job) -> Option<String> {
+    let task = tables.tasks_of(job.status.service.as_ref()?).find(|task| !task.devices.is_empty())?;
+    let assigned = task.devices.first()?;
+    let kinds = task.node.as_ref().and_then(|node| tables.nodes().get(node)).map(|node| &node.description.devices);
+    let of_kind = kinds.into_iter().flatten().filter(|kind| kind.name == assigned.kind).flat_map(|kind| &kind.devices);
+    let mut models = of_kind.filter(|device| device.name == assigned.name).map(|device| device.facts.model.to_string());
+    models.find(|model| !model.is_empty()).or_else(|| Some(assigned.kind.clone()))
+}
+
 /// Adds an ended attempt to the account's rows. `measured` is its measured device usage. The number of jobs only
 /// increases with the last attempt.
-pub(crate) fn record_attempt(queue: &mut Queue, job: &Job, now: Timestamp, measured: DeviceUsageTotals, last: bool) {
+pub(crate) fn record_attempt(
+    queue: &mut Queue,
+    job: &Job,
+    model: Option<String>,
+    now: Timestamp,
+    measured: DeviceUsageTotals,
+    last: bool,
+) {
+    let eligible = job.spec.begin.map_or(job.meta.created, |begin| begin.max(job.meta.created));
+    let started = job.status.started.filter(|_| last);
+    let wait_millis = started.map_or(0, |started| millis(started).saturating_sub(millis(eligible)));
     let jobs = u64::from(last);
     let used = usage_of(job, now);
     let (user, project) = (job.user.clone(), job.spec.project.clone());
     let day = now.strftime("%Y-%m-%d").to_string();
-    let found = queue.used.iter_mut().find(|row| row.day == day && row.user == user && row.project == project);
+    let found = queue
+        .used
+        .iter_mut()
+        .find(|row| row.day == day && row.user == user && row.project == project && row.model == model);
     match found {
         Some(row) => {
             row.jobs += jobs;
+            row.wait_millis += wait_millis;
             row.device_millis += used.device_millis;
             row.cpu_millis += used.cpu_millis;
             row.used.add(&measured);
@@ -49,6 +74,8 @@ pub(crate) fn record_attempt(queue: &mut Queue, job: &Job, now: Timestamp, measu
             jobs,
             device_millis: used.device_millis,
             cpu_millis: used.cpu_millis,
+            model,
+            wait_millis,
             used: measured,
         }),
     }

@@ -1,17 +1,20 @@
-//! Validation of a job and of the queue's rules, as far as it does not depend on other jobs.
-
-use std::collections::BTreeSet;
+//! Validation of a job, as far as it does not depend on other jobs.
 
 use hoist_proto::{
     protocol::Protocol,
     signal::Signal,
-    spec::{Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueCaller, QueueSpec},
+    spec::{ArrayIndex, Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueCaller},
     unit,
 };
 use hoist_queue::UnsatisfiableRequest;
 use hoist_store::{Tables, Tx};
 
-use super::{JobRequestError, QueuePassView, is_admin};
+use super::{
+    JobRequestError, QueuePassView, is_admin,
+    machines::gpus_on,
+    site,
+    view::{CONSTRAINT_ALTERNATIVE, members},
+};
 use crate::protocol_version;
 
 /// Fills in the partition's defaults and refuses invalid requests.
@@ -32,9 +35,18 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
         protocol_version::require(tx, Protocol::RUN_AS, "a job of a non-root user")
             .map_err(JobRequestError::Precondition)?;
     }
+    if spec.separate_nodes || spec.constraints.iter().any(|text| text.contains(CONSTRAINT_ALTERNATIVE)) {
+        protocol_version::require(tx, Protocol::LAB_RULES, "a list of nodes, or a constraint with alternatives")
+            .map_err(JobRequestError::Precondition)?;
+    }
     constraints(&spec.constraints)?;
     devices(spec)?;
     spec.tasks = spec.tasks.max(1);
+    if let Some(queue) = tx.queue() {
+        site::choose_project(&queue.spec, spec, user)?;
+    }
+    add_gpus_of_whole_nodes(tx, spec);
+    resolve_array_jobs(tx, spec);
     let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect();
     if let Some(unknown) = spec.depends.iter().find(|needed| !numbers.contains(&needed.job)) {
         return Err(JobRequestError::NoSuchJob(unknown.job.to_string()));
@@ -43,6 +55,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     let partition = view.partition(spec.partition.as_deref()).map_err(JobRequestError::invalid)?;
     let partition = view.specs[partition].clone();
     admit(&partition, spec, user)?;
+    site::default_cpus(&partition, spec);
     let hours = |hours: u32| std::time::Duration::from_secs(u64::from(hours) * 3600);
     let most = partition.max_time_hours.map(hours);
     spec.time_limit = match spec.time_limit {
@@ -96,7 +109,11 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
             Some(_) => {}
         }
     }
-    match give_processors(tx, &mut view, spec, user) {
+    let never = give_processors(tx, &mut view, spec, user).or_else(|| {
+        spec.each.memory = site::default_memory(&partition, spec)?;
+        view.why_unsatisfiable(tx, spec, user)
+    });
+    match never {
         None => Ok(()),
         Some(never) => {
             let nearest = never.nearest.map(|nearest| format!("; the largest possible request: {nearest}"));
@@ -160,7 +177,37 @@ fn devices(spec: &mut JobSpec) -> Result<(), JobRequestError> {
     Ok(())
 }
 
+/// Gives a job that takes whole nodes their GPUs, so that it is charged for what no other job can use. If the nodes
+/// differ, it gets as many as the smallest one has.
+fn add_gpus_of_whole_nodes(tables: &Tables, spec: &mut JobSpec) {
+    if spec.layout != JobLayout::WholeNodes || !spec.each.all_requests().is_empty() {
+        return;
+    }
+    let partition = tables.queue().and_then(|queue| queue.spec.partition(spec.partition.as_deref()));
+    let constraints = [partition.map_or(&[][..], |partition| &partition.constraints), &spec.constraints].concat();
+    let nodes: Vec<_> = tables.nodes().iter().cloned().collect();
+    let candidates = nodes.iter().zip(members(&nodes, &constraints)).filter(|(_, is_member)| *is_member);
+    if let Some(gpus) = candidates.map(|(node, _)| gpus_on(node)).min().filter(|gpus| *gpus > 0) {
+        spec.each.devices.insert("gpu".to_owned(), gpus);
+    }
+}
+
+/// Turns dependencies on the unique numbers of jobs in arrays into those on their arrays and indices.
+fn resolve_array_jobs(tables: &Tables, spec: &mut JobSpec) {
+    for needed in spec.depends.iter_mut().filter(|needed| needed.job >= ArrayIndex::FIRST_NUMBER) {
+        if let Some(job) = tables.jobs().iter().find(|job| job.unique_number() == Some(needed.job)) {
+            (needed.job, needed.index) = (job.number, job.array.map(|array| array.index));
+        }
+    }
+}
+
 fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
+    if site::has_node_files(&spec.container) && !partition.node_files {
+        return Err(JobRequestError::Forbidden(format!(
+            "partition {} does not run jobs on the node's own files: name an image, or ask an admin to set node_files: true",
+            partition.name
+        )));
+    }
     let open = partition.users.is_empty() && partition.projects.is_empty();
     let listed = partition.users.iter().any(|known| known == user)
         || spec.project.as_ref().is_some_and(|project| partition.projects.contains(project));
@@ -170,45 +217,16 @@ fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), Jo
     Err(JobRequestError::Forbidden(format!("partition {} does not allow user {user}", partition.name)))
 }
 
-fn constraints(texts: &[String]) -> Result<(), JobRequestError> {
-    for text in texts {
+pub(super) fn constraints(texts: &[String]) -> Result<(), JobRequestError> {
+    for text in texts.iter().flat_map(|text| text.split(CONSTRAINT_ALTERNATIVE)) {
         text.parse::<Constraint>().map_err(|error| JobRequestError::invalid(error.to_string()))?;
-    }
-    Ok(())
-}
-
-pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), JobRequestError> {
-    let mut names = BTreeSet::new();
-    for partition in &spec.partitions {
-        if partition.name.is_empty() || !names.insert(&partition.name) {
-            return Err(JobRequestError::invalid(format!("partition {:?} needs a unique name", partition.name)));
-        }
-        constraints(&partition.constraints)?;
-        if partition.idle_percent.is_some() != partition.idle_minutes.is_some() {
-            return Err(JobRequestError::invalid(format!(
-                "partition {}: idle_percent and idle_minutes must both be set",
-                partition.name
-            )));
-        }
-        if partition.idle_percent.is_some_and(|percent| percent == 0 || percent > 100) {
-            return Err(JobRequestError::invalid(format!(
-                "partition {}: idle_percent must be from 1 to 100",
-                partition.name
-            )));
-        }
-    }
-    for reservation in &spec.reservations {
-        constraints(&reservation.constraints)?;
-        if reservation.from >= reservation.until {
-            return Err(JobRequestError::invalid(format!("reservation {:?} ends before it begins", reservation.name)));
-        }
     }
     Ok(())
 }
 
 /// Refuses a priority above the maximum that the rules allow to users who are not admins.
 pub(crate) fn check_priority(tables: &Tables, caller: &QueueCaller, spec: &JobSpec) -> Result<(), JobRequestError> {
-    let most = tables.queue().and_then(|queue| queue.spec.max_priority);
+    let most = tables.queue().and_then(|queue| queue.spec.user(&caller.user).max_priority.or(queue.spec.max_priority));
     match most.filter(|most| spec.priority > *most && !is_admin(tables, caller)) {
         Some(most) => Err(JobRequestError::Forbidden(format!(
             "only an admin can set priority {}; the maximum for others is {most}",

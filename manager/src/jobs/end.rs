@@ -89,7 +89,8 @@ pub(crate) fn count(
     last: bool,
 ) -> Result<(), StoreError> {
     let Some(queue) = tx.queue().map(|queue| queue.id.clone()) else { return Ok(()) };
-    tx.modify::<Queue>(&queue, |queue| account::record_attempt(queue, job, now, used, last))
+    let model = account::device_model(tx, job);
+    tx.modify::<Queue>(&queue, |queue| account::record_attempt(queue, job, model, now, used, last))
 }
 
 /// Removes a job's containers and its network.

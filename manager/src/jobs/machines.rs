@@ -69,6 +69,19 @@ pub(crate) fn devices_of(each: &JobResources) -> f64 {
     each.all_requests().iter().map(want).map(|want| f64::from(want.count) * want.weight).sum()
 }
 
+/// Returns the number of whole GPUs that one request can get on a node, without those that are set aside.
+pub(super) fn gpus_on(node: &Node) -> u32 {
+    let kinds = &node.description.devices;
+    let all = DeviceRequest { count: Some(-1), capabilities: vec![vec!["gpu".into()]], ..DeviceRequest::default() };
+    let devices: Vec<_> = kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one))).collect();
+    let place =
+        |kind: usize, device: usize| kinds[..kind].iter().map(|kind| kind.devices.len()).sum::<usize>() + device;
+    let is_usable = |place: usize| devices.get(place).is_some_and(|(kind, one)| !kind.open && one.set_aside.is_none());
+    let offer = offer(kinds, &all, GpuFallbacks::default()).unwrap_or_default();
+    let usable = |one| DeviceCandidates::of(one, place).parts.iter().filter(|(device, _)| is_usable(*device)).count();
+    u32::try_from(offer.alternatives.iter().map(usable).max().unwrap_or(0)).unwrap_or(u32::MAX)
+}
+
 /// The properties of a node's devices that matter to requests; names are left out if no request uses them.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct NodeDeviceSignature<'a> {

@@ -4,6 +4,7 @@
 //! `queue` decides when a job starts and detects when it has finished.
 //!
 //! - `submit` adds jobs; `check` and `limits` refuse those that could never run.
+//! - `rules` checks the queue's rules, and `site` applies their defaults to jobs.
 //! - `end` ends jobs, or puts them back into the queue.
 //! - `view` turns the tables into the input of `hoist-queue`; `machines` describes the nodes' devices and the requests
 //!   for them, and `depend` the dependencies between jobs.
@@ -20,12 +21,14 @@ mod end;
 mod limits;
 mod machines;
 mod refusal;
+mod rules;
+pub(crate) mod site;
 mod submit;
 mod view;
 
-pub(crate) use account::usage_of;
+pub(crate) use account::{device_model, usage_of};
 pub(crate) use attempts::is_active;
-pub(crate) use check::{check, check_priority, check_rules};
+pub(crate) use check::{check, check_priority};
 pub(crate) use checkpoint::{checkpoint_name, checkpoint_result, record_restore_outcome};
 pub(crate) use cron::read_schedule;
 pub(crate) use depend::{DependencyStatus, JobStateIndex};
@@ -33,5 +36,6 @@ pub(crate) use end::{AttemptOutcome, close, close_with_usage, count, drop_servic
 pub(crate) use hoist_proto::label::JOB;
 pub use limits::MAX_TASKS_PER_JOB;
 pub(crate) use refusal::JobRequestError;
-pub(crate) use submit::{can_see, is_admin, owner, queue, submit};
-pub(crate) use view::QueuePassView;
+pub(crate) use rules::{check_rules, check_rules_are_supported};
+pub(crate) use submit::{accept, can_see, is_admin, owner, queue, submit};
+pub(crate) use view::{CONSTRAINT_ALTERNATIVE, QueuePassView};

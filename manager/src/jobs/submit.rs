@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{ClusterId, JobId},
+    protocol::Protocol,
     spec::{
-        ArrayBounds, ArrayIndex, Job, JobRequest, JobStatus, Queue, QueueCaller, QueueSpec, RecordMeta, SubmittedJob,
+        ArrayBounds, ArrayIndex, Job, JobRequest, JobSpec, JobStatus, Queue, QueueCaller, QueueSpec, RecordMeta,
+        SubmittedJob,
     },
 };
 use hoist_store::{Tables, Tx};
@@ -21,20 +23,19 @@ pub(crate) fn submit(
     caller: &QueueCaller,
     request: &JobRequest,
 ) -> Result<SubmittedJob, JobRequestError> {
-    let user = owner(tx, caller, request.user.as_deref())?;
+    let (user, mut spec) = accept(tx, caller, request)?;
     let array = request.array.as_ref();
-    limits::check(tx, request.spec.tasks, array)?;
-    let mut spec = request.spec.clone();
-    check(tx, &mut spec, &user)?;
-    check_priority(tx, caller, &spec)?;
     if let (Some(batch), Some(array)) = (&mut spec.batch, array) {
         batch.array = Some(ArrayBounds::of(&array.indices));
     }
     let spec = Arc::new(spec);
-    let number = next_number(tx)?;
+    let (number, first) = next_numbers(tx, array.map_or(0, |array| array.indices.len()))?;
     let indices: Vec<_> = match array {
         Some(array) => {
-            array.indices.iter().map(|index| Some(ArrayIndex { index: *index, at_once: array.at_once })).collect()
+            let job = |(offset, index): (u64, &u32)| {
+                Some(ArrayIndex { index: *index, at_once: array.at_once, number: first.map(|first| first + offset) })
+            };
+            (0..).zip(&array.indices).map(job).collect()
         }
         None => vec![None],
     };
@@ -49,6 +50,20 @@ pub(crate) fn submit(
     Ok(SubmittedJob { number, jobs })
 }
 
+/// Checks a request, and returns the job's user and its spec with all defaults.
+pub(crate) fn accept(
+    tx: &Tx<'_>,
+    caller: &QueueCaller,
+    request: &JobRequest,
+) -> Result<(String, JobSpec), JobRequestError> {
+    let user = owner(tx, caller, request.user.as_deref())?;
+    limits::check(tx, request.spec.tasks, request.array.as_ref())?;
+    let mut spec = request.spec.clone();
+    check(tx, &mut spec, &user)?;
+    check_priority(tx, caller, &spec)?;
+    Ok((user, spec))
+}
+
 /// Returns the user whom the job belongs to. Only an admin can submit jobs for others.
 pub(crate) fn owner(tables: &Tables, caller: &QueueCaller, wanted: Option<&str>) -> Result<String, JobRequestError> {
     match wanted {
@@ -60,8 +75,10 @@ pub(crate) fn owner(tables: &Tables, caller: &QueueCaller, wanted: Option<&str>)
     }
 }
 
+/// Returns whether the caller is an admin. The programs in an admin's job are not.
 pub(crate) fn is_admin(tables: &Tables, caller: &QueueCaller) -> bool {
-    caller.uid == Some(0) || tables.queue().is_some_and(|queue| queue.spec.admins.contains(&caller.user))
+    let is_listed = tables.queue().is_some_and(|queue| queue.spec.admins.contains(&caller.user));
+    caller.job.is_none() && (caller.uid == Some(0) || is_listed)
 }
 
 /// Returns whether the caller may see a user's jobs: non-root users see only their own.
@@ -80,6 +97,7 @@ pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, JobRequestError> {
         meta: RecordMeta::default(),
         spec: QueueSpec::default(),
         last: 0,
+        array_jobs: 0,
         used: Vec::new(),
         fading: Vec::new(),
         crons: Default::default(),
@@ -88,9 +106,14 @@ pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, JobRequestError> {
     Ok(queue)
 }
 
-fn next_number(tx: &mut Tx<'_>) -> Result<u64, JobRequestError> {
+/// Returns the number of the next submission, and the first of the unique numbers for the jobs of its array.
+fn next_numbers(tx: &mut Tx<'_>, array_jobs: usize) -> Result<(u64, Option<u64>), JobRequestError> {
     let queue = queue(tx)?;
-    let number = queue.last + 1;
-    tx.modify::<Queue>(&queue.id, |queue| queue.last = number)?;
-    Ok(number)
+    // An older manager would drop the counter, and the numbers would repeat.
+    let first = (tx.protocol() >= Protocol::LAB_RULES).then_some(ArrayIndex::FIRST_NUMBER + queue.array_jobs);
+    tx.modify::<Queue>(&queue.id, |queue| {
+        queue.last += 1;
+        queue.array_jobs += first.map_or(0, |_| array_jobs as u64);
+    })?;
+    Ok((queue.last + 1, first))
 }

@@ -10,8 +10,8 @@ use hoist_proto::{
     id::{JobId, NodeId},
     protocol::Protocol,
     spec::{
-        AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node, NodeState,
-        PartitionSpec, Queue, QueueSpec, Task, VolumePolicy,
+        AccountSpec, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node,
+        NodeState, PartitionSpec, Queue, QueueSpec, Task, VolumePolicy,
     },
 };
 use hoist_queue::{
@@ -27,6 +27,7 @@ use super::{
     attempts,
     depend::{DependencyStatus, JobStateIndex},
     machines::{DeviceDemandSet, NodeDeviceTable},
+    site,
 };
 use crate::placement::inventory::{DataNodes, data_nodes};
 use crate::tasks::{node_name, unreachable_hint};
@@ -36,9 +37,12 @@ fn default_partition() -> PartitionSpec {
     PartitionSpec { name: "default".into(), ..PartitionSpec::default() }
 }
 
-/// A job's requirements for a node: its constraints, whether the node must be able to run jobs of non-root users, and
-/// the location of its data.
-type NodeEligibilityKey = (Vec<String>, bool, Option<DataNodes>);
+/// Separates the alternatives of a constraint, of which a node must meet one.
+pub(crate) const CONSTRAINT_ALTERNATIVE: &str = "||";
+
+/// A job's requirements for a node: its constraints, the oldest protocol with which a node can run it, and the location
+/// of its data.
+type NodeEligibilityKey = (Vec<String>, Protocol, Option<DataNodes>);
 
 /// The input of a pass, with the ids that lead back to the tables.
 pub(crate) struct QueuePassView {
@@ -59,6 +63,7 @@ pub(crate) struct QueuePassView {
     quotas: Quotas,
     bookings: Vec<NodeBooking>,
     policy: QueuePolicy,
+    queue: Option<Arc<Queue>>,
 }
 
 impl QueuePassView {
@@ -99,9 +104,10 @@ impl QueuePassView {
             quotas: Quotas::default(),
             bookings: bookings(spec, &nodes),
             policy: QueuePolicy { aging: u64::from(spec.aging_hours) * 3_600_000, ..QueuePolicy::default() },
+            queue: queue.cloned(),
             nodes,
         };
-        view.accounts(queue.map(|queue| &**queue), spec);
+        view.add_past_usage();
         view.jobs(tables, &open);
         view
     }
@@ -157,6 +163,7 @@ impl QueuePassView {
             Err(reason) => return Some(UnsatisfiableRequest { reason, nearest: None }),
         };
         let account = Account { user: user.to_owned(), project: spec.project.clone() };
+        self.add_account(&account);
         let shape = &self.shapes[shape];
         if let Some(reason) = self.quotas.why_never_allowed(&account, shape, &self.lab) {
             return Some(UnsatisfiableRequest { reason, nearest: None });
@@ -194,22 +201,26 @@ impl QueuePassView {
         let each = ResourceAmount { nano_cpus: spec.each.nano_cpus, memory: spec.each.memory };
         let partition = self.partition(spec.partition.as_deref())?;
         let nodes = &self.nodes;
-        let confined = spec.container.run_as.is_some();
-        let eligible = self.eligible.entry((spec.constraints.clone(), confined, data.clone())).or_insert_with(|| {
-            let is_old = |node: &Arc<Node>| node.description.protocol < Protocol::RUN_AS;
-            if spec.constraints.is_empty() && data.is_none() && !(confined && nodes.iter().any(is_old)) {
+        let is_separate = site::needs_separate_nodes(&self.specs[partition], spec);
+        let oldest = match &spec.container.run_as {
+            _ if is_separate || site::has_node_files(&spec.container) => Protocol::LAB_RULES,
+            Some(_) => Protocol::RUN_AS,
+            None => Protocol::OLDEST,
+        };
+        let eligible = self.eligible.entry((spec.constraints.clone(), oldest, data.clone())).or_insert_with(|| {
+            let is_old = |node: &Arc<Node>| node.description.protocol < oldest;
+            if spec.constraints.is_empty() && data.is_none() && !nodes.iter().any(is_old) {
                 return None;
             }
             let mut members = members(nodes, &spec.constraints);
-            if confined {
-                members.iter_mut().zip(nodes).for_each(|(member, node)| *member &= !is_old(node));
-            }
+            members.iter_mut().zip(nodes).for_each(|(member, node)| *member &= !is_old(node));
             if let Some(data) = &data {
                 members.iter_mut().zip(nodes).for_each(|(member, node)| *member &= data.nodes.contains(&node.id));
             }
             Some(Arc::new(members))
         });
         let spread = match spec.layout {
+            JobLayout::Packed if is_separate => TaskSpread::OnePerNode,
             JobLayout::Packed => TaskSpread::Packed,
             JobLayout::OneNode => TaskSpread::OneNode,
             JobLayout::WholeNodes => TaskSpread::WholeNodes,
@@ -221,25 +232,28 @@ impl QueuePassView {
         }))
     }
 
-    fn accounts(&mut self, queue: Option<&Queue>, spec: &QueueSpec) {
-        let quota = |account: &hoist_proto::spec::AccountSpec| Quota {
-            devices: account.devices,
-            jobs: account.jobs,
-            device_hours: account.device_hours,
-        };
-        for (name, account) in &spec.users {
-            self.usages.share_of_user(name, account.share.unwrap_or(1));
-            self.quotas.users.insert(name.clone(), quota(account));
+    /// Looks up the shares and quotas of an account's user and project, once for each.
+    fn add_account(&mut self, account: &Account) {
+        let Some(rules) = self.queue.as_ref().map(|queue| &queue.spec) else { return };
+        let quota = |of: &AccountSpec| Quota { devices: of.devices, jobs: of.jobs, device_hours: of.device_hours };
+        if !self.quotas.users.contains_key(&account.user) {
+            let settings = rules.user(&account.user);
+            self.usages.share_of_user(&account.user, settings.share.unwrap_or(1));
+            self.quotas.users.insert(account.user.clone(), quota(&settings));
         }
-        for (name, account) in &spec.projects {
-            self.usages.share_of_project(name, account.share.unwrap_or(1));
-            self.quotas.projects.insert(name.clone(), quota(account));
+        if let Some(project) = account.project.as_ref().filter(|project| !self.quotas.projects.contains_key(*project)) {
+            let settings = rules.project(project);
+            self.usages.share_of_project(project, settings.share.unwrap_or(1));
+            self.quotas.projects.insert(project.clone(), quota(&settings));
         }
-        for row in queue.iter().flat_map(|queue| &queue.fading) {
+    }
+
+    fn add_past_usage(&mut self) {
+        let Some(queue) = &self.queue else { return };
+        let half_life = u64::from(queue.spec.half_life_hours) * 3_600_000;
+        for row in &queue.fading {
             let account = Account { user: row.user.clone(), project: row.project.clone() };
-            let used = hoist_queue::DecayingUsage { amount: row.amount, at: row.at };
-            let half_life = u64::from(spec.half_life_hours) * 3_600_000;
-            let used = used.at(millis(self.now), half_life);
+            let used = hoist_queue::DecayingUsage { amount: row.amount, at: row.at }.at(millis(self.now), half_life);
             self.usages.add(&account, used);
             self.quotas.count_hours(&account, used);
         }
@@ -254,6 +268,7 @@ impl QueuePassView {
             let label = job.label();
             self.jobs.insert(label.clone(), job.id.clone());
             let account = Account { user: job.user.clone(), project: job.spec.project.clone() };
+            self.add_account(&account);
             let array = job.array.filter(|array| array.at_once > 0);
             let array = array.map(|array| ArrayLimit { of: job.number.to_string(), at_once: array.at_once });
             let limit = job.spec.time_limit.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
@@ -337,6 +352,9 @@ impl QueuePassView {
         if let Some(begin) = job.spec.begin.filter(|begin| *begin > self.now) {
             return Some(format!("not before {}", begin.strftime("%Y-%m-%d %H:%M:%S UTC")));
         }
+        if let Some(failed) = job.status.failed_starts.filter(|failed| failed.retry_at > self.now) {
+            return Some(format!("pausing after {} failed starts: {}", failed.count, job.status.before));
+        }
         match others.check_dependencies(job, self.now) {
             DependencyStatus::Met => None,
             DependencyStatus::Waits(why, _) => Some(why),
@@ -394,9 +412,10 @@ fn partition(spec: &PartitionSpec) -> Partition {
 }
 
 /// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.
-fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> {
-    let constraints: Vec<Option<Constraint>> = constraints.iter().map(|text| text.parse().ok()).collect();
-    let meets = |node: &Node| constraints.iter().all(|one| one.as_ref().is_some_and(|one| one.met_by(node)));
+pub(super) fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> {
+    let alternatives = |text: &String| text.split(CONSTRAINT_ALTERNATIVE).filter_map(|one| one.parse().ok()).collect();
+    let constraints: Vec<Vec<Constraint>> = constraints.iter().map(alternatives).collect();
+    let meets = |node: &Node| constraints.iter().all(|any| any.iter().any(|one| one.met_by(node)));
     nodes.iter().map(|node| meets(node)).collect()
 }
 

@@ -4,31 +4,35 @@ use std::path::Path;
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{ContainerSpec, Job, JobBatch, Mount, MountKind, NetworkMode, ServiceSpec},
+    protocol::Protocol,
+    spec::{ContainerSpec, FileContent, FileMount, Job, JobBatch, Mount, MountKind},
 };
 use hoist_store::Tx;
 
-use crate::tasks::node_name;
+use super::hosts::TaskHosts;
+use crate::jobs::site;
 
 /// Mounts the helper binary that runs the script and its steps. If the job mounts a directory such as the machine's
 /// `/usr`, the helper is mounted elsewhere, because nothing may be created in that directory.
 pub(super) fn prepare(container: &mut ContainerSpec) {
-    let usual = Path::new(JobBatch::HELPER_PATHS[0]);
+    let usual = Path::new(JobBatch::HELPER_DIR).join(JobBatch::HELPER_NAMES[0]);
     let is_hidden = container
         .mounts
         .iter()
         .any(|mount| mount.target != "/" && usual.starts_with(mount.target.trim_end_matches('/')));
-    let place = |path: &str| match path.rsplit_once('/') {
-        Some((_, name)) if is_hidden => format!("{}/{name}", JobBatch::HELPER_FALLBACK_DIR),
-        _ => path.to_owned(),
+    let dir = match is_hidden {
+        _ if site::has_node_files(container) => JobBatch::NODE_HELPER_DIR,
+        true => JobBatch::HELPER_FALLBACK_DIR,
+        false => JobBatch::HELPER_DIR,
     };
-    if let Some(first) = container.command.as_mut().and_then(|command| command.first_mut()) {
-        *first = place(first);
+    let first = container.command.as_mut().and_then(|command| command.first_mut());
+    if let Some(first) = first.filter(|first| Path::new(first) == usual) {
+        *first = format!("{dir}/{}", JobBatch::HELPER_NAMES[0]);
     }
-    container.mounts.extend(JobBatch::HELPER_PATHS.iter().map(|path| Mount {
+    container.mounts.extend(JobBatch::HELPER_NAMES.iter().map(|name| Mount {
         kind: MountKind::Bind,
         source: Some(JobBatch::HELPER_MOUNT_SOURCE.to_owned()),
-        target: place(path),
+        target: format!("{dir}/{name}"),
         read_only: true,
         ..Mount::default()
     }));
@@ -41,23 +45,14 @@ pub(super) struct SlurmEnvironment {
     hosts: Vec<String>,
     /// Whether the script runs in the first container only.
     once: bool,
+    /// The files with secrets, and their content.
+    secrets: Vec<(&'static str, String)>,
 }
 
 impl SlurmEnvironment {
     /// Prepares the variables for the nodes on which the job is about to run.
-    pub(super) fn new(tx: &Tx<'_>, job: &Job, batch: &JobBatch, nodes: &[&NodeId], service: &ServiceSpec) -> Self {
-        let container = &service.task.container;
+    pub(super) fn new(tx: &Tx<'_>, job: &Job, batch: &JobBatch, nodes: &[&NodeId], hosts: &TaskHosts) -> Self {
         let count = nodes.len();
-        let names: Vec<String> = nodes.iter().map(|node| node_name(tx, node)).collect();
-        // On the job's own network each container has a name; on other networks the containers use their machines'
-        // names.
-        let is_own = count > 1 && container.networks.iter().any(|network| network.network == service.name);
-        let (hosts, list) = if is_own {
-            let hosts = (1..=count).map(|slot| format!("{}.{slot}", service.name)).collect();
-            (hosts, format!("{}.[1-{count}]", service.name))
-        } else {
-            (names.clone(), names.join(","))
-        };
         let each = &job.spec.each;
         let tasks = if batch.tasks == 0 { u32::try_from(count).unwrap_or(u32::MAX) } else { batch.tasks };
         let cpus = each.nano_cpus.div_ceil(1_000_000_000).max(1);
@@ -66,16 +61,18 @@ impl SlurmEnvironment {
             (0, Some(node)) => (node.description.nano_cpus / 1_000_000_000).max(1),
             _ => cpus,
         };
+        let partition = tx.queue().and_then(|queue| queue.spec.partition(job.spec.partition.as_deref()));
+        let partition = partition.map(|partition| partition.name.clone());
         let mut shared = vec![
-            ("SLURM_JOB_ID", job.label()),
-            ("SLURM_JOBID", job.label()),
+            ("SLURM_JOB_ID", job.slurm_id()),
+            ("SLURM_JOBID", job.slurm_id()),
             ("SLURM_JOB_NAME", job.spec.name.clone()),
             ("SLURM_JOB_USER", job.user.clone()),
-            ("SLURM_JOB_PARTITION", job.spec.partition.clone().unwrap_or_else(|| "default".into())),
+            ("SLURM_JOB_PARTITION", partition.unwrap_or_else(|| "default".into())),
             ("SLURM_JOB_QOS", "normal".to_owned()),
             ("SLURM_CLUSTER_NAME", "hoist".to_owned()),
-            ("SLURM_JOB_NODELIST", list.clone()),
-            ("SLURM_NODELIST", list),
+            ("SLURM_JOB_NODELIST", hosts.list.clone()),
+            ("SLURM_NODELIST", hosts.list.clone()),
             ("SLURM_JOB_NUM_NODES", count.to_string()),
             ("SLURM_NNODES", count.to_string()),
             ("SLURM_NTASKS", tasks.to_string()),
@@ -93,7 +90,8 @@ impl SlurmEnvironment {
         let gpus: i64 = each.all_requests().iter().filter_map(|request| request.count).sum();
         if gpus > 0 {
             shared.push(("SLURM_GPUS_ON_NODE", gpus.to_string()));
-            shared.push(("SLURM_JOB_GPUS", (0..gpus).map(|gpu| gpu.to_string()).collect::<Vec<_>>().join(",")));
+            let numbers = (0..gpus).map(|gpu| gpu.to_string()).collect::<Vec<_>>().join(",");
+            shared.extend(["SLURM_JOB_GPUS", "CUDA_VISIBLE_DEVICES"].map(|name| (name, numbers.clone())));
         }
         if job.status.attempts > 0 {
             shared.push(("SLURM_RESTART_COUNT", job.status.attempts.to_string()));
@@ -113,10 +111,19 @@ impl SlurmEnvironment {
         let end = job.spec.time_limit.and_then(|limit| now.checked_add(limit).ok());
         shared.extend(end.map(|end| ("SLURM_JOB_END_TIME", end.as_second().to_string())));
         let once = batch.tasks > 0;
+        let secret = || format!("{}{}", TaskId::random(), TaskId::random());
         if once && count > 1 {
-            shared.push(("HOIST_STEP_KEY", format!("{}{}", TaskId::random(), TaskId::random())));
+            shared.push(("HOIST_STEP_KEY", secret()));
         }
-        Self { shared, hosts, once }
+        let mut secrets = Vec::new();
+        if tx.protocol() >= Protocol::LAB_RULES {
+            secrets.push((JobBatch::TOKEN_FILE, format!("{}.{}", job.id, secret())));
+        }
+        if let Some(port) = hosts.step_port {
+            shared.push(("HOIST_STEP_PORT", port.to_string()));
+            secrets.push((JobBatch::STEP_KEY_FILE, secret()));
+        }
+        Self { shared, hosts: hosts.names.clone(), once, secrets }
     }
 
     /// Returns the variables of the container with this rank.
@@ -129,12 +136,14 @@ impl SlurmEnvironment {
         self.shared.iter().chain(&own).map(|(name, value)| format!("{name}={value}")).collect()
     }
 
-    /// Maps the machine's name to the container itself: a job with a single container finds itself under that name.
-    pub(super) fn add_host_alias(&self, container: &mut ContainerSpec) {
-        let is_reached = matches!(container.network_mode, NetworkMode::Networks | NetworkMode::None);
-        if let ([host], true) = (self.hosts.as_slice(), is_reached) {
-            container.extra_hosts.push((host.clone(), "127.0.0.1".to_owned()));
-        }
+    /// Returns the files with the attempt's secrets. Unlike variables, their content is never shown to callers.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = FileMount> {
+        self.secrets.iter().map(|(path, secret)| FileMount {
+            source: path.rsplit('/').next().unwrap_or(path).to_owned(),
+            target: (*path).to_owned(),
+            content: FileContent::Inline(secret.clone().into_bytes()),
+            ..FileMount::default()
+        })
     }
 }
 

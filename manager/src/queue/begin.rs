@@ -5,22 +5,27 @@ use std::sync::Arc;
 use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
     spec::{
-        AssignedDevice, ClusterNetwork, FileContent, Job, JobState, NetworkAttachment, NetworkMode, NetworkSpec,
-        OVERLAY_DRIVER, Placement, RecordMeta, RestartCondition, Service, ServiceLifecycle, ServiceMode,
-        ServiceRestart, ServiceSpec, TaskCheckpoint, TaskSpec, TaskState,
+        AssignedDevice, ClusterNetwork, ContainerSpec, FileContent, Job, JobState, NetworkAttachment, NetworkMode,
+        NetworkSpec, OVERLAY_DRIVER, PartitionSpec, Placement, RecordMeta, RestartCondition, Service, ServiceLifecycle,
+        ServiceMode, ServiceRestart, ServiceSpec, TaskCheckpoint, TaskSpec, TaskState,
     },
 };
 use hoist_store::{StoreError, Tx};
 
-use super::batch::{self, SlurmEnvironment};
+use super::{
+    batch::{self, SlurmEnvironment},
+    hosts::TaskHosts,
+};
 use crate::{
     hash,
-    jobs::{JOB, checkpoint_name},
+    jobs::{CONSTRAINT_ALTERNATIVE, JOB, checkpoint_name, site},
     tasks::{new_task, skip_allocator},
 };
 
-/// The port on which the first of several tasks listens for the others, as `torchrun` expects it.
-const MASTER_PORT: u16 = 29_500;
+/// Variables with which the runtimes of GPU vendors give devices to a container. Only the queue may do that. NVIDIA's
+/// takes a missing variable for a request in some images.
+const NO_DEVICES_BY_VARIABLE: [&str; 4] =
+    ["NVIDIA_VISIBLE_DEVICES=void", "NVIDIA_IMEX_CHANNELS", "AMD_VISIBLE_DEVICES", "HABANA_VISIBLE_DEVICES"];
 
 /// A task's node, and the devices that the queue chose there; the scheduler assigns exactly these.
 pub(crate) struct JobTaskPlacement {
@@ -32,8 +37,10 @@ pub(crate) struct JobTaskPlacement {
 pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -> Result<(), StoreError> {
     let now = tx.now();
     let name = service_name(job);
-    let network = shared_network(tx, job, &name)?;
-    let spec = service_spec(job, &name, network);
+    let partition = tx.queue().and_then(|queue| queue.spec.partition(job.spec.partition.as_deref()));
+    let container = site::container_at_site(partition.unwrap_or(&PartitionSpec::default()), &job.spec);
+    let network = shared_network(tx, job, &container, &name)?;
+    let spec = service_spec(job, container, &name, network);
     let service = Service {
         id: ServiceId::random(),
         meta: RecordMeta::default(),
@@ -45,7 +52,8 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         mesh: None,
     };
     let nodes: Vec<&NodeId> = places.iter().map(|place| &place.node).collect();
-    let script = job.spec.batch.as_ref().map(|batch| SlurmEnvironment::new(tx, job, batch, &nodes, &service.spec));
+    let hosts = TaskHosts::new(tx, job, &service.spec.task.container, &name, &nodes);
+    let script = job.spec.batch.as_ref().map(|batch| SlurmEnvironment::new(tx, job, batch, &nodes, &hosts));
     // These are the tasks that the orchestrator would create, so it does not create a second one for any rank.
     for (rank, JobTaskPlacement { node, devices }) in places.iter().enumerate() {
         let slot = u32::try_from(rank).unwrap_or(u32::MAX).saturating_add(1);
@@ -60,14 +68,13 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         });
         let container = &mut own.container;
         container.files.clone_from(&job.spec.container.files);
-        let name_of = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
-        let given: Vec<String> = container.env.iter().map(|variable| name_of(variable)).collect();
-        let mut ours = rank_env(job, rank, places.len(), &name);
+        hosts.apply(container, rank, script.is_some());
+        let mut ours = rank_env(job, rank, &hosts);
         if let Some(script) = &script {
             ours.extend(script.variables(rank));
-            script.add_host_alias(container);
+            container.files.extend(script.secrets());
         }
-        container.env.extend(ours.into_iter().filter(|variable| !given.contains(&name_of(variable))));
+        ours.into_iter().for_each(|variable| site::set_default_variable(container, variable));
         for network in &mut container.networks {
             network.aliases.push(format!("{name}.{slot}"));
         }
@@ -92,6 +99,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         job.status.checkpoint = None;
         job.status.checkpoint_node = None;
         job.status.counted = 0;
+        job.status.report = None;
         job.status.idle_since = None;
         job.status.idle_warned = None;
     })
@@ -105,19 +113,33 @@ fn service_name(job: &Job) -> String {
     if attempt > 1 { format!("job-{label}-try{attempt}") } else { format!("job-{label}") }
 }
 
-fn service_spec(job: &Job, name: &str, network: Option<(NetworkId, String)>) -> ServiceSpec {
+fn service_spec(
+    job: &Job,
+    mut container: ContainerSpec,
+    name: &str,
+    network: Option<(NetworkId, String)>,
+) -> ServiceSpec {
     let tasks = job.spec.tasks.max(1);
-    let mut container = job.spec.container.clone();
+    for setting in NO_DEVICES_BY_VARIABLE {
+        container.env.retain(|variable| variable.split('=').next() != setting.split('=').next());
+        container.env.push(setting.to_owned());
+    }
+    if container.run_as.is_some() {
+        // The image's values are about the image's user. The node sets the home directory.
+        for variable in [format!("USER={}", job.user), format!("LOGNAME={}", job.user), "HOME".to_owned()] {
+            site::set_default_variable(&mut container, variable);
+        }
+    }
     // Do not store a script here again: it may be long, and the tasks' own specs contain it.
     container.files.iter_mut().for_each(|file| file.content = FileContent::default());
     let each = &job.spec.each;
     let resources = &mut container.resources;
     if each.nano_cpus > 0 {
-        resources.nano_cpus = resources.nano_cpus.or(Some(each.nano_cpus));
+        resources.nano_cpus = resources.nano_cpus.filter(|limit| *limit > 0).or(Some(each.nano_cpus));
         resources.reserved_nano_cpus = Some(each.nano_cpus);
     }
     if each.memory > 0 {
-        resources.memory = resources.memory.or(Some(each.memory));
+        resources.memory = resources.memory.filter(|limit| *limit > 0).or(Some(each.memory));
         resources.reserved_memory = Some(each.memory);
     }
     // The queue's picks refer to these requests by index.
@@ -135,6 +157,9 @@ fn service_spec(job: &Job, name: &str, network: Option<(NetworkId, String)>) -> 
     labels.insert("hoist.job.number".into(), job.label());
     labels.insert("hoist.job.user".into(), job.user.clone());
     container.labels.extend(labels.clone());
+    // The queue has chosen the nodes; a service has no constraints with alternatives.
+    let constraints =
+        job.spec.constraints.iter().filter(|text| !text.contains(CONSTRAINT_ALTERNATIVE)).cloned().collect();
     ServiceSpec {
         name: name.to_owned(),
         labels,
@@ -143,7 +168,7 @@ fn service_spec(job: &Job, name: &str, network: Option<(NetworkId, String)>) -> 
         task: TaskSpec {
             container,
             restart: Some(ServiceRestart { condition: RestartCondition::None, ..ServiceRestart::default() }),
-            placement: Placement { constraints: job.spec.constraints.clone(), ..Placement::default() },
+            placement: Placement { constraints, ..Placement::default() },
             networks,
             stop_timeout: job.spec.grace,
             image: job.spec.image.clone(),
@@ -156,8 +181,12 @@ fn service_spec(job: &Job, name: &str, network: Option<(NetworkId, String)>) -> 
 
 /// Creates the network on which a job's tasks reach each other by name. A single task needs none, and neither does a
 /// job that names its networks or network mode.
-fn shared_network(tx: &mut Tx<'_>, job: &Job, name: &str) -> Result<Option<(NetworkId, String)>, StoreError> {
-    let container = &job.spec.container;
+fn shared_network(
+    tx: &mut Tx<'_>,
+    job: &Job,
+    container: &ContainerSpec,
+    name: &str,
+) -> Result<Option<(NetworkId, String)>, StoreError> {
     let own = container.network_mode != NetworkMode::Networks || !container.networks.is_empty();
     if job.spec.tasks < 2 || own {
         return Ok(None);
@@ -179,8 +208,9 @@ fn shared_network(tx: &mut Tx<'_>, job: &Job, name: &str) -> Result<Option<(Netw
     Ok(Some((id, name.to_owned())))
 }
 
-/// Returns the variables that `torchrun`, MPI launchers and scripts read.
-fn rank_env(job: &Job, rank: usize, world: usize, service: &str) -> Vec<String> {
+/// Returns the variables that `torchrun` and scripts read.
+fn rank_env(job: &Job, rank: usize, hosts: &TaskHosts) -> Vec<String> {
+    let world = hosts.names.len();
     let mut env = vec![
         format!("HOIST_JOB_ID={}", job.label()),
         format!("HOIST_JOB_NAME={}", job.spec.name),
@@ -195,8 +225,7 @@ fn rank_env(job: &Job, rank: usize, world: usize, service: &str) -> Vec<String> 
     if let Some(array) = &job.array {
         env.push(format!("HOIST_ARRAY_INDEX={}", array.index));
     }
-    let first = if world > 1 { format!("{service}.1") } else { "127.0.0.1".to_owned() };
-    env.push(format!("MASTER_ADDR={first}"));
-    env.push(format!("MASTER_PORT={MASTER_PORT}"));
+    env.push(format!("MASTER_ADDR={}", hosts.master()));
+    env.push(format!("MASTER_PORT={}", hosts.master_port));
     env
 }

@@ -18,8 +18,10 @@ mod batch_tests;
 mod begin;
 #[cfg(test)]
 mod device_tests;
+mod hosts;
 mod idle;
 mod recur;
+mod report;
 mod run;
 mod settle;
 #[cfg(test)]

@@ -94,7 +94,7 @@ fn make(tx: &mut Tx<'_>, name: &str, mut cron: RecurringJob, now: Timestamp) -> 
     let mut request = cron.spec.request.clone();
     request.spec.labels.insert(CRON_LABEL.into(), name.to_owned());
     // The owner's permissions were checked when the schedule was created.
-    let caller = QueueCaller { user: cron.user.clone(), uid: cron.uid, run_as: None };
+    let caller = QueueCaller { user: cron.user.clone(), uid: cron.uid, ..QueueCaller::default() };
     match submit(tx, &caller, &request) {
         Ok(made) => {
             (cron.last, cron.last_job) = (Some(now), Some(made.number));

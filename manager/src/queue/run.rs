@@ -208,6 +208,7 @@ fn wait_cause<I>(job: &Job, reason: &PendingReason<I>, now: Timestamp) -> Option
     match reason {
         PendingReason::Behind(_) => Some(WaitCause::Priority),
         PendingReason::ArrayFull(_) => Some(WaitCause::ArrayLimit),
+        PendingReason::Quota(_) => Some(WaitCause::Quota),
         PendingReason::Blocked(_) if job.status.held => None,
         PendingReason::Blocked(_) if job.spec.begin.is_some_and(|begin| begin > now) => Some(WaitCause::BeginTime),
         PendingReason::Blocked(_) if job.spec.singleton || !job.spec.depends.is_empty() => Some(WaitCause::Dependency),

@@ -1,10 +1,10 @@
 //! Detects how running jobs have ended, and enforces their time limits.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceUsageTotals, Job, JobBatch, JobState, Task, TaskState},
+    spec::{DeviceUsageTotals, FailedStarts, Job, JobBatch, JobState, Task, TaskState},
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::{StoreError, Tables, Tx};
@@ -12,12 +12,18 @@ use hoist_store::{StoreError, Tables, Tx};
 use super::{
     absence::{self, NodeOutage},
     idle::{self, signal_of},
+    report,
 };
 use crate::{
     device_use::DeviceUsageTracker,
     jobs::{self, AttemptOutcome, DependencyStatus, JobStateIndex, close, close_with_usage, count, drop_service, end},
     tasks::{self, is_unreachable, may_be_running, node_name},
 };
+
+/// A job fails once its nodes could not start it this many times in a row.
+const MAX_FAILED_STARTS: u32 = 12;
+/// The longest pause between such attempts. The first one is repeated at once; then the pause doubles from two seconds.
+const MAX_START_PAUSE: Duration = Duration::from_secs(300);
 
 /// Checks every job that has not ended; returns the next time at which something is due.
 pub(crate) fn settle(
@@ -43,7 +49,8 @@ pub(crate) fn settle(
         } else {
             let begin = job.spec.begin.filter(|begin| *begin > now);
             let met = if let DependencyStatus::Waits(_, until) = depends { until } else { None };
-            [job.spec.deadline, begin, met].into_iter().flatten().for_each(&mut alarm);
+            let retry = job.status.failed_starts.map(|failed| failed.retry_at).filter(|at| *at > now);
+            [job.spec.deadline, begin, met, retry].into_iter().flatten().for_each(&mut alarm);
         }
     }
     forget_old(tx, now)?;
@@ -126,7 +133,7 @@ fn warn(
     tx.modify::<Job>(&job.id, |job| job.status.warned = true)
 }
 
-fn words(span: std::time::Duration) -> String {
+fn words(span: Duration) -> String {
     let seconds = span.as_secs();
     let parts = [(seconds / 3600, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
     let text: String = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
@@ -249,6 +256,21 @@ fn asks_again(job: &Job, code: Option<i32>) -> bool {
     job.spec.batch.is_some() && code == Some(JobBatch::REQUEUE_EXIT_CODE)
 }
 
+/// Counts an attempt that a node has rejected or could not take; `None` for one that ran.
+fn failed_starts(tables: &Tables, job: &Job, now: Timestamp) -> Option<FailedStarts> {
+    let is_refused = |task: &Task| match task.status.state {
+        TaskState::Rejected => task.status.lacks_devices,
+        state => state == TaskState::Pending && task.status.error.is_some(),
+    };
+    if !tables.tasks_of(job.status.service.as_ref()?).any(|task| is_refused(task)) {
+        return None;
+    }
+    let before = job.status.failed_starts.map_or(0, |failed| failed.count);
+    let pause =
+        if before == 0 { Duration::ZERO } else { Duration::from_secs(1 << before.min(16)).min(MAX_START_PAUSE) };
+    Some(FailedStarts { count: before + 1, retry_at: now.checked_add(pause).unwrap_or(now) })
+}
+
 /// Ends a job that no longer runs, or puts it back into the queue.
 fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) -> Result<(), StoreError> {
     let AttemptOutcome { into, code, reason, used } = ended;
@@ -260,13 +282,22 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
         None => (into, reason),
     };
     let once = job.spec.batch.as_ref().is_some_and(|batch| batch.once);
+    let (failed_starts, report) = (failed_starts(tx, job, now), report::of_attempt(tx, job));
+    let is_hopeless = failed_starts.is_some_and(|failed| failed.count >= MAX_FAILED_STARTS);
     let (into, reason) = match into {
         JobState::Pending if once => (JobState::Failed, format!("{reason}; it must not run twice")),
+        JobState::Pending if is_hopeless => {
+            (JobState::Failed, format!("it could not be started in {MAX_FAILED_STARTS} attempts: {reason}"))
+        }
+        JobState::Completed if report.as_ref().is_some_and(|report| report.out_of_memory) => {
+            (into, "one of its processes was killed because it ran out of memory".to_owned())
+        }
         _ => (into, reason),
     };
-    if used != DeviceUsageTotals::default() {
-        tx.modify::<Job>(&job.id, |job| job.status.used.add(&used))?;
-    }
+    tx.modify::<Job>(&job.id, |job| {
+        job.status.used.add(&used);
+        (job.status.failed_starts, job.status.report) = (failed_starts, report);
+    })?;
     let again = match into {
         JobState::Pending => true,
         JobState::Failed => job.status.attempts <= job.spec.retries && !once,
@@ -297,7 +328,7 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
 /// Removes jobs that ended long ago, with their containers.
 fn forget_old(tx: &mut Tx<'_>, now: Timestamp) -> Result<(), StoreError> {
     let Some(hours) = tx.queue().map(|queue| queue.spec.keep_hours) else { return Ok(()) };
-    let span = std::time::Duration::from_secs(u64::from(hours) * 3600);
+    let span = Duration::from_secs(u64::from(hours) * 3600);
     let old: Vec<Arc<Job>> = tx
         .jobs()
         .iter()

@@ -30,7 +30,7 @@ pub(super) struct JobQueueFixture {
 }
 
 pub(super) fn caller(user: &str) -> QueueCaller {
-    QueueCaller { user: user.into(), uid: if user == "root" { Some(0) } else { None }, run_as: None }
+    QueueCaller { user: user.into(), uid: if user == "root" { Some(0) } else { None }, ..QueueCaller::default() }
 }
 
 pub(super) fn job(name: &str, gpus: u32) -> JobSpec {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::RunAs;
+
 /// The facts about a job's script that the queue needs. Everything else is in the container's definition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -17,6 +19,10 @@ pub struct JobBatch {
     /// The job never runs a second time, no matter why the first attempt ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
+    /// The user who submitted a script that expects to run as in their shell, as their command line reports it. Only
+    /// the home directory is taken from an unprivileged user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub submitter: Option<RunAs>,
 }
 
 impl JobBatch {
@@ -24,13 +30,39 @@ impl JobBatch {
     /// Each node has a copy of it at [`Self::HELPER_FILE`] below its data root.
     pub const HELPER_MOUNT_SOURCE: &str = "hoist:steps";
     pub const HELPER_FILE: &str = "agent/hoist-batch";
-    /// Paths of the helper binary in containers, one for each of its names.
-    pub const HELPER_PATHS: [&str; 3] =
-        ["/usr/local/bin/hoist-batch", "/usr/local/bin/srun", "/usr/local/bin/scontrol"];
+    /// The helper binary's names in containers; the first one runs the script.
+    pub const HELPER_NAMES: [&str; 11] = [
+        "hoist-batch",
+        "srun",
+        "scontrol",
+        "sbatch",
+        "squeue",
+        "sinfo",
+        "scancel",
+        "sacct",
+        "sacctmgr",
+        "sshare",
+        "seff",
+    ];
+    pub const HELPER_DIR: &str = "/usr/local/bin";
     /// The directory for the helper's commands if a mount of the job hides the default one.
     pub const HELPER_FALLBACK_DIR: &str = "/opt/hoist-batch";
     /// The file in the container with variables that apply unless the image or the job sets them.
     pub const VARIABLES_FILE: &str = "/var/spool/hoist.variables";
+    /// The name that stands for the node's own files in place of an image.
+    pub const NODE_FILES_IMAGE: &str = "hoist/node";
+    /// The directories and files of a job on the node's files, whose usual places these hide.
+    pub const NODE_HELPER_DIR: &str = "/.hoist/bin";
+    pub const NODE_SCRIPT_DIR: &str = "/.hoist/script";
+    pub const NODE_VARIABLES_FILE: &str = "/.hoist/variables";
+    /// The secret with which a job's commands act as its owner, and the one with which its containers accept steps.
+    pub const TOKEN_FILE: &str = "/.hoist/token";
+    pub const STEP_KEY_FILE: &str = "/.hoist/step-key";
+    /// The directories in containers with Hoist's program and its libraries, and with the queue's socket.
+    pub const PROGRAM_DIR: &str = "/.hoist/lib";
+    pub const SOCKET_DIR: &str = "/.hoist/run";
+    /// The directory in a node's run root that is mounted at [`Self::SOCKET_DIR`].
+    pub const NODE_SOCKET_DIR: &str = "job-commands";
     /// The exit code with which a job asks to be requeued.
     pub const REQUEUE_EXIT_CODE: i32 = 213;
     /// The signal that notifies the helper binary that the job is close to its time limit; the helper knows which
@@ -85,4 +117,23 @@ pub struct QueueNode {
     pub partitions: Vec<String>,
     /// Names of the node's labels with the value `true`, which `--constraint` of Slurm refers to.
     pub features: Vec<String>,
+    /// The node's devices by Slurm's names, such as `gpu:h200`.
+    pub gres: BTreeMap<String, DeviceCounts>,
+    /// Why the node was set not to accept new jobs.
+    pub reason: String,
+}
+
+/// The number of a node's devices of one model, and of those that are assigned.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceCounts {
+    pub total: u32,
+    pub used: u32,
+}
+
+/// An admin's request that a node accepts no new jobs, or accepts them again. Running jobs continue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueueNodeChange {
+    pub paused: bool,
+    pub reason: String,
 }

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{ContainerSpec, DeviceRequest, DeviceUsageTotals, JobBatch, RecordMeta, RegistryAuth, RunAs, TaskImage};
+use super::{
+    ContainerSpec, DeviceRequest, DeviceUsageTotals, JobBatch, QueueSpec, RecordMeta, RegistryAuth, RunAs, RunReport,
+    TaskImage,
+};
 use crate::id::{ClusterId, JobId, NodeId, ServiceId};
 
 /// One job. An array consists of several jobs, each with a different [`ArrayIndex`].
@@ -36,6 +39,16 @@ impl Job {
         self.status.started?.checked_add(self.spec.time_limit?).ok()
     }
 
+    /// Returns the number that only this job has. Jobs of arrays that an earlier release created have none.
+    pub fn unique_number(&self) -> Option<u64> {
+        self.array.map_or(Some(self.number), |array| array.number)
+    }
+
+    /// Returns the job's id in Slurm's variables and commands: its unique number, or else its label.
+    pub fn slurm_id(&self) -> String {
+        self.unique_number().map_or_else(|| self.label(), |number| number.to_string())
+    }
+
     /// Returns the job's label: `12`, or `12_3` in an array.
     pub fn label(&self) -> String {
         match &self.array {
@@ -51,6 +64,14 @@ pub struct ArrayIndex {
     pub index: u32,
     /// Maximum number of the array's jobs that run at once; 0 means no limit.
     pub at_once: u32,
+    /// A number that no other job has, for scripts that compute with a job's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
+}
+
+impl ArrayIndex {
+    /// The numbers of the jobs in arrays are counted up from here, far above those that the queue gives to submissions.
+    pub const FIRST_NUMBER: u64 = 1_000_000_001;
 }
 
 /// A user's request for a job.
@@ -69,7 +90,10 @@ pub struct JobSpec {
     /// Resources of each task.
     pub each: JobResources,
     pub layout: JobLayout,
-    /// Placement constraints, in the same syntax as a service's.
+    /// No two tasks run on the same node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub separate_nodes: bool,
+    /// Placement constraints, in the same syntax as a service's; each may have alternatives, separated by `||`.
     pub constraints: Vec<String>,
     /// The job is terminated after this time; `None` is the partition's default. In a request, zero means the
     /// partition's maximum.
@@ -244,6 +268,23 @@ pub struct JobStatus {
     pub idle_warned: Option<Timestamp>,
     /// Device use of the job's attempts that have ended.
     pub used: DeviceUsageTotals,
+    /// What the tasks of the last attempt used together, once it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<RunReport>,
+    /// The attempts in a row that their nodes could not start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_starts: Option<FailedStarts>,
+    /// The id of the user who cancelled the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cancelled_by: Option<u32>,
+}
+
+/// Attempts that failed before the job ran.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedStarts {
+    pub count: u32,
+    /// The earliest time of the next attempt.
+    pub retry_at: Timestamp,
 }
 
 /// What a job is waiting for, other than free resources.
@@ -256,6 +297,8 @@ pub enum WaitCause {
     Priority,
     /// The limit on the running jobs of its array.
     ArrayLimit,
+    /// The quota of its user or project.
+    Quota,
     /// The job is running, but its node is down.
     NodeDown,
     /// A cause that only a later release knows.
@@ -304,6 +347,9 @@ pub struct Queue {
     pub spec: QueueSpec,
     /// The number of the last job.
     pub last: u64,
+    /// How many jobs of arrays have got a number of their own.
+    #[serde(default)]
+    pub array_jobs: u64,
     /// Usage of each account, one row per day.
     pub used: Vec<UsageRow>,
     /// Usage that counts against fair share: device milliseconds that decay over time, by user and project.
@@ -347,125 +393,6 @@ pub struct CronSpec {
     pub request: JobRequest,
 }
 
-/// The queue's rules, as set by its admins.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct QueueSpec {
-    /// The first partition is the default; an empty list means one partition of all nodes.
-    pub partitions: Vec<PartitionSpec>,
-    pub users: BTreeMap<String, AccountSpec>,
-    pub projects: BTreeMap<String, AccountSpec>,
-    pub reservations: Vec<ReservationSpec>,
-    /// The half-life of recorded usage, in hours.
-    pub half_life_hours: u32,
-    /// A waiting job gains one step of priority per this many hours; 0 means never.
-    pub aging_hours: u32,
-    /// Ended jobs are removed after this many hours.
-    pub keep_hours: u32,
-    /// How long a job's node may be down before the job's other tasks are stopped; `None` means five minutes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node_grace_seconds: Option<u32>,
-    /// Users with all rights, in addition to root.
-    pub admins: Vec<String>,
-    /// The highest priority that users who are not admins can give their jobs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_priority: Option<i32>,
-    /// Maximum number of jobs in an array, and of tasks in a job; `None` means the cluster's limits.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_array: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_tasks: Option<u32>,
-    /// Users on workers can use the queue like those on managers. The managers trust a worker to say which user is
-    /// asking.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub workers: bool,
-    /// Unprivileged users can submit jobs, which run with their own rights.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub unprivileged: bool,
-}
-
-impl Default for QueueSpec {
-    fn default() -> Self {
-        Self {
-            partitions: Vec::new(),
-            users: BTreeMap::new(),
-            projects: BTreeMap::new(),
-            reservations: Vec::new(),
-            half_life_hours: 7 * 24,
-            aging_hours: 24,
-            keep_hours: 7 * 24,
-            node_grace_seconds: None,
-            admins: Vec::new(),
-            max_priority: None,
-            max_array: None,
-            max_tasks: None,
-            workers: false,
-            unprivileged: false,
-        }
-    }
-}
-
-/// A group of nodes with separate rules.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct PartitionSpec {
-    pub name: String,
-    /// The partition contains the nodes that meet all of these constraints; an empty list means every node.
-    pub constraints: Vec<String>,
-    pub default_time_hours: Option<u32>,
-    pub max_time_hours: Option<u32>,
-    /// Running jobs are preempted and requeued for jobs of higher priority.
-    pub preempt: bool,
-    /// A job is warned if its devices are busy less than this percentage of the time for `idle_minutes`.
-    pub idle_percent: Option<u32>,
-    pub idle_minutes: Option<u32>,
-    /// Minutes that a job has after the idle warning to start using its devices.
-    pub idle_grace_minutes: Option<u32>,
-    /// The action for a job that is still idle after the grace period.
-    pub idle_action: IdleAction,
-    /// Users and projects that can use the partition; if both lists are empty, everyone can.
-    pub users: Vec<String>,
-    pub projects: Vec<String>,
-}
-
-/// The consequence for a job that does not use its devices.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum IdleAction {
-    #[default]
-    End,
-    /// The job goes back into the queue.
-    Requeue,
-    /// The job is only warned.
-    Warn,
-}
-
-/// Fair share and limits of a user or project.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct AccountSpec {
-    /// Weight in the fair share; `None` means 1.
-    pub share: Option<u32>,
-    pub devices: Option<u32>,
-    pub jobs: Option<u32>,
-    pub device_hours: Option<f64>,
-}
-
-/// Nodes that are reserved for some time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ReservationSpec {
-    pub name: String,
-    /// The reservation contains the nodes that meet all of these constraints.
-    pub constraints: Vec<String>,
-    pub from: Timestamp,
-    pub until: Timestamp,
-    #[serde(default)]
-    pub users: Vec<String>,
-    #[serde(default)]
-    pub projects: Vec<String>,
-}
-
 /// An account's usage on one day.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
@@ -476,6 +403,12 @@ pub struct UsageRow {
     pub jobs: u64,
     pub device_millis: u64,
     pub cpu_millis: u64,
+    /// The model of the jobs' devices.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
+    /// The time that the jobs waited for their last start.
+    #[serde(default)]
+    pub wait_millis: u64,
     /// The measured use of the devices.
     #[serde(default)]
     pub used: DeviceUsageTotals,
@@ -553,6 +486,8 @@ pub struct QueueCaller {
     pub uid: Option<u32>,
     /// Set if the caller may only use the queue, and only as themselves.
     pub run_as: Option<RunAs>,
+    /// The job that makes the request for its owner.
+    pub job: Option<JobId>,
 }
 
 /// The maximum number of jobs in an array.

@@ -13,4 +13,10 @@ pub struct RunAs {
     /// Sources of mounts that the node itself has added. All others are opened with the user's own rights.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trusted: Vec<String>,
+    /// A home directory to mount at its own path, if the node has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+    /// The container has the node's own files instead of an image's.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub node_files: bool,
 }

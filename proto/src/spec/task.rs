@@ -348,6 +348,9 @@ pub struct TaskStatus {
     /// The task was rejected because its node could not provide its devices, not because of an error in the task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_devices: bool,
+    /// What the container of a job has used, once it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<Box<super::RunReport>>,
 }
 
 impl TaskStatus {

@@ -5,16 +5,17 @@ use std::{
     env,
     ffi::OsString,
     io::{self, IsTerminal},
-    os::unix::ffi::OsStringExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use super::{
+    mpi,
     names::FilenamePlaceholders,
+    notice,
     output::OutputCapture,
-    remote,
+    remote, shell,
     sys::{self, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM},
 };
 
@@ -75,13 +76,14 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
     let options = BatchOptions::parse(arguments)?;
     sys::block_signals();
     sys::adopt_orphans();
+    shell::inherit_limits();
     if let Some(dir) = options.begin_in.as_ref().filter(|_| env::current_dir().is_ok_and(|dir| dir == Path::new("/"))) {
         // On a node without this directory, start in the image's working directory.
         let _ = env::set_current_dir(dir);
     }
     if remote::is_needed() {
         remote::listen()?;
-        return Ok(JobProcesses { options, main: None }.supervise());
+        return Ok(JobProcesses { options, main: None }.supervise(&OutputCapture::default()));
     }
     let names = FilenamePlaceholders::of_environment();
     // If every task runs the script, only the first one may truncate the file.
@@ -92,7 +94,8 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
     let started = |program: &[OsString]| -> io::Result<(u32, OutputCapture)> {
         let mut command = Command::new(&program[0]);
         command.args(&program[1..]).args(arguments).env("HOIST_BATCH_PID", std::process::id().to_string());
-        command.envs(variables());
+        let inherited = shell::variables();
+        command.envs(mpi::interfaces::default_variable(Path::new(script), &inherited)).envs(inherited);
         if let Some(input) = &options.input {
             command.stdin(Stdio::from(std::fs::File::open(input)?));
         }
@@ -115,31 +118,9 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
             return Ok(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 });
         }
     };
-    let code = JobProcesses { options, main: i32::try_from(main).ok() }.supervise();
-    capture.finish();
+    let code = JobProcesses { options, main: i32::try_from(main).ok() }.supervise(&capture);
+    capture.finish(notice::out_of_memory());
     Ok(code)
-}
-
-/// Returns variables that the script gets in addition to the container's: those of the submitting shell, and a path with
-/// this program's directory, as that is not always one in which shells search.
-fn variables() -> Vec<(OsString, OsString)> {
-    // The same as the queue's `JobBatch::VARIABLES_FILE`.
-    let text = std::fs::read("/var/spool/hoist.variables").unwrap_or_default();
-    let pairs = text.split(|byte| *byte == 0).filter_map(|pair| {
-        let at = pair.iter().position(|byte| *byte == b'=')?;
-        Some((OsString::from_vec(pair[..at].to_vec()), OsString::from_vec(pair[at + 1..].to_vec())))
-    });
-    let usual = [("TMPDIR".into(), "/tmp".into())];
-    let mut found: Vec<_> = pairs.chain(usual).filter(|(name, _)| env::var_os(name).is_none()).collect();
-    let path =
-        env::var_os("PATH").unwrap_or_else(|| "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".into());
-    let own = env::args_os().next().map(PathBuf::from).and_then(|program| Some(program.parent()?.to_owned()));
-    if let Some(own) = own.filter(|own| own.is_absolute() && !env::split_paths(&path).any(|dir| dir == *own))
-        && let Ok(path) = env::join_paths(env::split_paths(&path).chain([own]))
-    {
-        found.push(("PATH".into(), path));
-    }
-    found
 }
 
 /// Explains why the script cannot run. Usually the image lacks the interpreter that its first line names.
@@ -165,7 +146,7 @@ struct JobProcesses {
 impl JobProcesses {
     /// Handles signals until the script has ended. If the job is being stopped, it also waits for the programs that the
     /// script started, as these may have something to save.
-    fn supervise(&self) -> u8 {
+    fn supervise(&self, capture: &OutputCapture) -> u8 {
         let mut ended = None;
         let (mut stopping, mut again, mut deadline) = (false, false, None::<Instant>);
         // A warning that arrived before any program could handle it.
@@ -177,11 +158,11 @@ impl JobProcesses {
                 (false, None) => Duration::from_secs(60),
             };
             let signal = sys::next_signal(wait);
-            while let Some((pid, code)) = sys::reap() {
+            while let Some((pid, status)) = sys::reap() {
                 if Some(pid) == self.main {
-                    ended = Some(code);
+                    ended = Some(status.code());
                 }
-                remote::record_exit(pid, code);
+                remote::record_exit(pid, status);
             }
             match signal {
                 None | Some(SIGCHLD) => {}
@@ -194,6 +175,9 @@ impl JobProcesses {
                 // A key was pressed at the job's terminal: the programs have received the signal as well.
                 Some(SIGINT | SIGQUIT) if io::stdin().is_terminal() => {}
                 Some(SIGTERM | SIGINT | SIGQUIT) => {
+                    if !stopping {
+                        capture.write_to_file(&notice::stopped());
+                    }
                     stopping = true;
                     self.end();
                 }

@@ -5,6 +5,7 @@ use std::{
     ffi::{OsStr, OsString},
     fs::File,
     io::{self, BufRead, BufReader, Write},
+    net::{IpAddr, Ipv4Addr},
     path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::{
@@ -16,11 +17,12 @@ use std::{
 };
 
 use super::{
+    mpi::{self, MpiServers},
     names::FilenamePlaceholders,
     output,
     remote::{RemoteTask, RemoteTaskEvent},
-    sys::{self, SIGCHLD, SIGKILL, SIGTERM},
-    variable,
+    sys::{self, ExitStatus, SIGCHLD, SIGKILL, SIGTERM},
+    task::StepTask,
 };
 
 /// A command and the tasks that run it.
@@ -31,7 +33,8 @@ pub struct JobStep {
     pub nodes: Vec<String>,
     pub tasks: Vec<StepTask>,
     pub cpus: Option<u32>,
-    pub gpus: Option<u32>,
+    /// Whether the tasks get the servers that MPI libraries need.
+    pub serves_mpi: bool,
     pub output: Option<String>,
     pub error: Option<String>,
     pub input: Option<PathBuf>,
@@ -42,44 +45,6 @@ pub struct JobStep {
     /// Terminates the other tasks if one fails.
     pub kill: bool,
     pub command: Vec<OsString>,
-}
-
-/// One process of a step.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StepTask {
-    pub rank: u32,
-    /// The task's index among the tasks on its node.
-    pub local: u32,
-    pub node: u32,
-    pub is_here: bool,
-    /// Number of tasks on the task's node.
-    pub on_node: u32,
-}
-
-impl StepTask {
-    /// Returns the variables that identify a task, as Slurm and `torchrun` name them.
-    pub fn variables(&self, of: usize, step: u32, nodes: &[String]) -> Vec<(String, String)> {
-        let node = nodes.get(self.node as usize).cloned().unwrap_or_default();
-        let pairs = [
-            ("SLURM_PROCID", self.rank.to_string()),
-            ("SLURM_LOCALID", self.local.to_string()),
-            ("SLURM_NODEID", self.node.to_string()),
-            ("SLURM_NTASKS", of.to_string()),
-            ("SLURM_NPROCS", of.to_string()),
-            ("SLURM_STEP_ID", step.to_string()),
-            ("SLURM_STEPID", step.to_string()),
-            ("SLURM_STEP_NUM_TASKS", of.to_string()),
-            ("SLURM_STEP_NODELIST", variable("SLURM_JOB_NODELIST").unwrap_or_default()),
-            ("SLURM_STEP_TASKS_PER_NODE", self.on_node.to_string()),
-            ("SLURMD_NODENAME", node),
-            ("SLURM_SRUN_COMM_HOST", nodes.first().cloned().unwrap_or_default()),
-            ("RANK", self.rank.to_string()),
-            ("LOCAL_RANK", self.local.to_string()),
-            ("WORLD_SIZE", of.to_string()),
-            ("LOCAL_WORLD_SIZE", self.on_node.to_string()),
-        ];
-        pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
-    }
 }
 
 /// Explains why a program did not start.
@@ -177,7 +142,10 @@ impl RunningTask {
 }
 
 /// A task's rank, with its exit code or the reason why it has none.
-type TaskExit = (u32, Result<u8, String>);
+type TaskExit = (u32, Result<ExitStatus, String>);
+
+/// The variables that lead an MPI library to a server.
+const INHERITED_MPI_VARIABLES: [&str; 4] = ["PMI_FD", "PMIX_NAMESPACE", "PMIX_RANK", "PMIX_SERVER_URI21"];
 
 /// How long the other tasks have to exit after one has failed.
 const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(30);
@@ -190,12 +158,15 @@ pub fn run(step: &JobStep) -> Result<u8, String> {
     let mut threads = Vec::new();
     // Block signals before the first task starts, so that no task's exit is missed.
     sys::block_signals();
+    let mpi = step.serves_mpi.then(|| MpiServers::start(&step.tasks, &step.nodes)).transpose();
+    let mpi = mpi.map_err(|error| format!("cannot serve MPI: {error}; with --mpi=none the step runs without it"))?;
     for task in &step.tasks {
         let streams = step.streams(task, &mut files)?;
         let begun = if task.is_here {
-            step.start_here(task, streams, &mut threads).map_err(|error| cannot_start(&step.command[0], &error))
+            let started = step.start_here(task, streams, mpi.as_ref(), &mut threads);
+            started.map_err(|error| cannot_start(&step.command[0], &error))
         } else {
-            step.start_there(task, streams, &tell, &mut threads)
+            step.start_there(task, streams, mpi.as_ref(), &tell, &mut threads)
         };
         match begun {
             Ok(one) => running.push((task.rank, one)),
@@ -205,22 +176,27 @@ pub fn run(step: &JobStep) -> Result<u8, String> {
             }
         }
     }
-    let code = wait(step, running, &news);
+    let code = wait(step, running, &news, mpi.as_ref());
     for thread in threads {
         let _ = thread.join();
     }
     Ok(code)
 }
 
-fn wait(step: &JobStep, mut running: Vec<(u32, RunningTask)>, news: &Receiver<TaskExit>) -> u8 {
+fn wait(
+    step: &JobStep,
+    mut running: Vec<(u32, RunningTask)>,
+    news: &Receiver<TaskExit>,
+    mpi: Option<&MpiServers>,
+) -> u8 {
     let mut highest = 0;
     let mut kill_at: Option<Instant> = None;
     while !running.is_empty() {
         let signal = sys::next_signal(Duration::from_secs(1));
         let mut ended: Vec<TaskExit> = news.try_iter().collect();
-        while let Some((pid, code)) = sys::reap() {
+        while let Some((pid, status)) = sys::reap() {
             let task = running.iter().find(|(_, one)| matches!(one, RunningTask::Here(child) if *child == pid));
-            ended.extend(task.map(|(rank, _)| (*rank, Ok(code))));
+            ended.extend(task.map(|(rank, _)| (*rank, Ok(status))));
         }
         if let Some(signal) = signal.filter(|signal| *signal != SIGCHLD) {
             running.iter_mut().for_each(|(_, one)| one.signal(signal));
@@ -228,10 +204,10 @@ fn wait(step: &JobStep, mut running: Vec<(u32, RunningTask)>, news: &Receiver<Ta
         for (rank, how) in ended {
             running.retain(|(other, _)| *other != rank);
             let code = match how {
-                Ok(0) => continue,
-                Ok(code) => {
-                    eprintln!("srun: error: task {rank}: {}", words(code));
-                    code
+                Ok(ExitStatus::Exited(0)) => continue,
+                Ok(status) => {
+                    eprintln!("srun: error: task {rank}: {status}");
+                    status.code()
                 }
                 Err(why) => {
                     eprintln!("srun: error: task {rank}: {why}");
@@ -239,20 +215,17 @@ fn wait(step: &JobStep, mut running: Vec<(u32, RunningTask)>, news: &Receiver<Ta
                 }
             };
             highest = highest.max(code);
-            if step.kill && kill_at.is_none() {
-                running.iter_mut().for_each(|(_, one)| one.signal(SIGTERM));
-                kill_at = Some(Instant::now() + FAILURE_GRACE_PERIOD);
-            }
+        }
+        let has_failed = highest > 0 && (step.kill || mpi.is_some_and(MpiServers::is_in_use));
+        if kill_at.is_none() && (has_failed || mpi.and_then(MpiServers::abort_code).is_some()) {
+            running.iter_mut().for_each(|(_, one)| one.signal(SIGTERM));
+            kill_at = Some(Instant::now() + FAILURE_GRACE_PERIOD);
         }
         if kill_at.is_some_and(|at| at <= Instant::now()) {
             running.iter_mut().for_each(|(_, one)| one.signal(SIGKILL));
         }
     }
-    highest
-}
-
-fn words(code: u8) -> String {
-    if code > 128 { format!("ended by signal {}", code - 128) } else { format!("exited with exit code {code}") }
+    mpi.and_then(MpiServers::abort_code).unwrap_or(highest)
 }
 
 impl JobStep {
@@ -260,7 +233,7 @@ impl JobStep {
         let names = FilenamePlaceholders {
             step: Some(self.number),
             task: task.rank,
-            node_index: task.node,
+            node_index: task.node_in_step,
             ..FilenamePlaceholders::of_environment()
         };
         // `all` and `none` are keywords, not file names.
@@ -275,14 +248,17 @@ impl JobStep {
         Ok(TaskStreams { out: open(out)?, err: open(err)?, label })
     }
 
-    /// Returns the variables of a task: those of this process that `--export` allows, and the task's own.
-    fn environment(&self, task: &StepTask) -> Vec<(OsString, OsString)> {
+    /// Returns the variables of a task: those of this process that `--export` allows, and the task's own. `mpi` has
+    /// the address at which the task reaches this process.
+    fn environment(&self, task: &StepTask, mpi: Option<(&MpiServers, IpAddr)>) -> Vec<(OsString, OsString)> {
         let mut all: Vec<(OsString, OsString)> = env::vars_os().collect();
         let words: Vec<&str> = self.export.as_deref().unwrap_or("ALL").split(',').collect();
         if !words.contains(&"ALL") {
             // Keep the variables that a container needs.
             let stays = |name: &str| {
-                ["SLURM", "HOIST_", "NVIDIA_", "PATH", "HOME", "MASTER_"].iter().any(|begin| name.starts_with(begin))
+                ["SLURM", "HOIST_", "NVIDIA_", "CUDA_VISIBLE_", "PATH", "HOME", "MASTER_"]
+                    .iter()
+                    .any(|begin| name.starts_with(begin))
             };
             all.retain(|(name, _)| name.to_str().is_some_and(|name| stays(name) || words.contains(&name)));
         }
@@ -292,11 +268,9 @@ impl JobStep {
         let mut more: Vec<(String, String)> = given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         more.extend(task.variables(self.tasks.len(), self.number, &self.nodes));
         more.extend(self.cpus.map(|cpus| ("SLURM_CPUS_PER_TASK".to_owned(), cpus.to_string())));
-        if let Some(gpus) = self.gpus.filter(|gpus| *gpus > 0) {
-            let first = task.local * gpus;
-            let own: Vec<String> = (first..first + gpus).map(|gpu| gpu.to_string()).collect();
-            more.push(("CUDA_VISIBLE_DEVICES".to_owned(), own.join(",")));
-        }
+        more.extend(mpi.into_iter().flat_map(|(servers, address)| servers.variables(task, address)));
+        // These describe the enclosing step, if there is one.
+        all.retain(|(name, _)| !INHERITED_MPI_VARIABLES.iter().any(|inherited| name == inherited));
         all.retain(|(name, _)| more.iter().all(|(other, _)| name != other.as_str()));
         all.extend(more.into_iter().map(|(name, value)| (name.into(), value.into())));
         all
@@ -306,10 +280,13 @@ impl JobStep {
         &self,
         task: &StepTask,
         streams: TaskStreams,
+        mpi: Option<&MpiServers>,
         threads: &mut Vec<thread::JoinHandle<()>>,
     ) -> io::Result<RunningTask> {
         let mut command = Command::new(&self.command[0]);
-        command.args(&self.command[1..]).env_clear().envs(self.environment(task));
+        let variables = self.environment(task, mpi.map(|servers| (servers, Ipv4Addr::LOCALHOST.into())));
+        command.args(&self.command[1..]).env_clear().envs(variables);
+        let _pmi = mpi::connect_task(&mut command)?;
         if let Some(dir) = &self.dir {
             command.current_dir(dir);
         }
@@ -348,6 +325,7 @@ impl JobStep {
         &self,
         task: &StepTask,
         streams: TaskStreams,
+        mpi: Option<&MpiServers>,
         tell: &Sender<TaskExit>,
         threads: &mut Vec<thread::JoinHandle<()>>,
     ) -> Result<RunningTask, String> {
@@ -359,9 +337,14 @@ impl JobStep {
             variable.push(value);
             variable
         };
-        let variables = self.environment(task).into_iter().map(join).collect();
-        let remote = RemoteTask::start(&host, dir.as_os_str(), &self.command, variables);
-        let remote = remote.map_err(|error| format!("cannot reach the job's node {host}: {error}"))?;
+        let start = || {
+            let mut remote = RemoteTask::connect(&host)?;
+            let address = remote.local_address()?;
+            let variables = self.environment(task, mpi.map(|servers| (servers, address)));
+            remote.start(dir.as_os_str(), &self.command, &variables.into_iter().map(join).collect::<Vec<_>>())?;
+            io::Result::Ok(remote)
+        };
+        let remote = start().map_err(|error| format!("cannot reach the job's node {host}: {error}"))?;
         let mut answers = remote.try_clone().map_err(|error| error.to_string())?;
         let (rank, tell) = (task.rank, tell.clone());
         threads.push(thread::spawn(move || {
@@ -371,7 +354,7 @@ impl JobStep {
                 let (bytes, is_err) = match answers.next() {
                     RemoteTaskEvent::Out(bytes) => (bytes, false),
                     RemoteTaskEvent::Err(bytes) => (bytes, true),
-                    RemoteTaskEvent::End(code) => break Ok(code),
+                    RemoteTaskEvent::End(status) => break Ok(status),
                     RemoteTaskEvent::Failed(why) => break Err(why),
                 };
                 let rest = &mut rest[usize::from(is_err)];
@@ -387,7 +370,7 @@ impl JobStep {
                 streams.copy(rest.as_slice(), is_err);
             }
             let _ = tell.send((rank, how));
-            sys::send(i32::try_from(std::process::id()).unwrap_or(0), SIGCHLD);
+            sys::wake_main_thread();
         }));
         Ok(RunningTask::There(remote))
     }

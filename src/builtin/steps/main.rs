@@ -7,23 +7,35 @@
 //! hoist-batch [OPTIONS] -- SCRIPT [ARG...]     runs a job's script as the container's first process
 //! srun [OPTIONS] COMMAND [ARG...]              runs a command on each of the job's tasks
 //! scontrol show hostnames | requeue | …        answers a script's questions about its own job
+//! sbatch, squeue, …                            ask the queue, as the job's owner
 //! ```
 
 mod batch;
+mod gpus;
 mod launch;
+mod mpi;
 mod names;
+mod notice;
 mod output;
+mod queue;
 mod remote;
 // A static program cannot use the C library's resolver, which loads further libraries.
 #[path = "../web/resolve.rs"]
 #[allow(clippy::duplicate_mod)] // each program has a copy
 mod resolve;
 mod scontrol;
+mod shell;
 mod slots;
 mod srun;
 mod sys;
+mod task;
 
-use std::{env, process::ExitCode, sync::OnceLock};
+use std::{
+    env,
+    io::{self, Write},
+    process::ExitCode,
+    sync::OnceLock,
+};
 
 fn main() -> ExitCode {
     let mut arguments = env::args_os();
@@ -34,7 +46,8 @@ fn main() -> ExitCode {
         "hoist-batch" => batch::main(arguments),
         "srun" => srun::main(&arguments),
         "scontrol" => scontrol::main(&arguments),
-        other => Err(format!("unknown program name {other:?}: expected hoist-batch, srun or scontrol")),
+        name if queue::QUEUE_COMMANDS.contains(&name) => queue::run(name, &arguments),
+        other => Err(format!("unknown program name {other:?}: expected hoist-batch or one of Slurm's commands")),
     };
     match done {
         Ok(code) => ExitCode::from(code),
@@ -42,6 +55,14 @@ fn main() -> ExitCode {
             eprintln!("{program}: error: {message}");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Prints a command's whole output at once. It is not an error if the reader has stopped early, as `head` does.
+fn print(text: &str) -> Result<u8, String> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(format!("cannot write the output: {error}")),
+        _ => Ok(0),
     }
 }
 
@@ -67,9 +88,18 @@ fn job_environment() -> Vec<(String, String)> {
     let bytes = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let pairs = bytes.split(|byte| *byte == 0).filter_map(|pair| std::str::from_utf8(pair).ok()?.split_once('='));
     let is_of_job = |name: &str| {
-        ["SLURM_JOB", "SLURM_ARRAY_", "SLURM_SUBMIT_", "SLURM_NODELIST", "SLURM_NNODES", "SLURM_CPUS_ON_NODE", "HOIST_"]
-            .iter()
-            .any(|begin| name.starts_with(begin))
+        [
+            "SLURM_JOB",
+            "SLURM_ARRAY_",
+            "SLURM_SUBMIT_",
+            "SLURM_NODELIST",
+            "SLURM_NNODES",
+            "SLURM_CPUS_ON_NODE",
+            "SLURM_GPUS_ON_NODE",
+            "HOIST_",
+        ]
+        .iter()
+        .any(|begin| name.starts_with(begin))
     };
     pairs.filter(|(name, _)| is_of_job(name)).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }

@@ -3,7 +3,7 @@
 /// The values for the placeholders in an output file's name.
 #[derive(Debug, Clone, Default)]
 pub struct FilenamePlaceholders {
-    /// `12`, or `12_3` in an array.
+    /// The job's number; each job of an array has a different one.
     pub job: String,
     /// The number that an array's jobs share.
     pub array_job: String,

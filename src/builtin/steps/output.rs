@@ -81,6 +81,8 @@ impl OutputTee {
 pub struct OutputCapture {
     copies: Vec<OutputTee>,
     threads: Vec<JoinHandle<()>>,
+    /// The file that receives standard error.
+    errors: Option<Arc<File>>,
 }
 
 impl OutputCapture {
@@ -114,6 +116,7 @@ impl OutputCapture {
     fn copy(&mut self, path: &Path, file: File, log: File) -> io::Result<io::PipeWriter> {
         let (from, writer) = io::pipe()?;
         let (file, path) = (Arc::new(file), path.to_owned());
+        self.errors = Some(file.clone());
         self.copies.push(OutputTee { from, log, file, path, is_broken: Arc::default() });
         Ok(writer)
     }
@@ -123,11 +126,22 @@ impl OutputCapture {
         self.threads.extend(self.copies.drain(..).map(|copy| thread::spawn(move || copy.run())));
     }
 
+    /// Adds a line of Hoist's own to the file for standard error. Without one, the job's state tells the same.
+    pub fn write_to_file(&self, line: &str) {
+        if let Some(file) = &self.errors {
+            // A failure to write this file has already been reported.
+            let _ = (&**file).write_all(format!("{line}\n").as_bytes());
+        }
+    }
+
     /// Waits until all output has been written, which requires that every process has closed the write ends of the
-    /// pipes.
-    pub fn finish(self) {
-        for thread in self.threads {
+    /// pipes, and then adds a last line.
+    pub fn finish(mut self, last_line: Option<String>) {
+        for thread in self.threads.drain(..) {
             let _ = thread.join();
+        }
+        if let Some(line) = last_line {
+            self.write_to_file(&line);
         }
     }
 }

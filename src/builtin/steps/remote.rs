@@ -1,4 +1,4 @@
-//! Runs steps on a job's other nodes. Every container except the one with the script listens on the job's own network,
+//! Runs steps on a job's other nodes. Every container except the one with the script listens on the job's network,
 //! and starts the commands that `srun` sends. A key that only the containers of one attempt share protects them from
 //! others.
 
@@ -6,7 +6,7 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     io::{self, Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
     os::unix::ffi::{OsStrExt, OsStringExt},
     process::{Command, Stdio},
     sync::{Arc, Condvar, Mutex, PoisonError},
@@ -15,23 +15,24 @@ use std::{
 };
 
 use super::{
-    resolve,
-    sys::{self, SIGKILL},
+    mpi, resolve,
+    sys::{self, ExitStatus, SIGKILL},
 };
 
-/// The port of Slurm's own daemon.
+/// The port in containers that have a network to themselves: that of Slurm's own daemon.
 const SLURMD_PORT: u16 = 6818;
+/// The file with the key of a job on its nodes' networks: the queue's `JobBatch::STEP_KEY_FILE`.
+const STEP_KEY_FILE: &str = "/.hoist/step-key";
 /// Maximum size of a request with its arguments and environment, in bytes.
 const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// Time that another container has to start.
 const CONTAINER_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Variables that differ between containers.
-const PER_CONTAINER_VARIABLES: [&str; 8] = [
+const PER_CONTAINER_VARIABLES: [&str; 7] = [
     "HOIST_NODE",
     "HOIST_TASK",
     "HOSTNAME",
     "SLURMD_NODENAME",
-    "CUDA_VISIBLE_DEVICES",
     "NVIDIA_VISIBLE_DEVICES",
     "ROCR_VISIBLE_DEVICES",
     "HOIST_BATCH_PID",
@@ -46,17 +47,26 @@ const FRAME_FAILED: u8 = 4;
 pub enum RemoteTaskEvent {
     Out(Vec<u8>),
     Err(Vec<u8>),
-    End(u8),
+    End(ExitStatus),
     /// The task could not be started, or its node was lost.
     Failed(String),
 }
 
 /// Children that have exited, for the threads that wait for them. They are reaped in a single place.
-static EXITED_CHILDREN: Mutex<Vec<(i32, u8)>> = Mutex::new(Vec::new());
+static EXITED_CHILDREN: Mutex<Vec<(i32, ExitStatus)>> = Mutex::new(Vec::new());
 static CHILD_EXITED: Condvar = Condvar::new();
 
 fn key() -> Option<String> {
-    super::variable("HOIST_STEP_KEY")
+    let key = super::variable("HOIST_STEP_KEY")?;
+    // Everyone on the nodes' networks can connect, and the queue's admins can read a job's variables.
+    match super::variable("HOIST_STEP_PORT") {
+        Some(_) => std::fs::read_to_string(STEP_KEY_FILE).ok(),
+        None => Some(key),
+    }
+}
+
+fn port() -> u16 {
+    super::variable("HOIST_STEP_PORT").and_then(|port| port.parse().ok()).unwrap_or(SLURMD_PORT)
 }
 
 /// Returns whether the script runs in another container of the job, and this one only runs steps.
@@ -65,18 +75,18 @@ pub fn is_needed() -> bool {
 }
 
 /// Records the end of a child for the thread that waits for it.
-pub fn record_exit(pid: i32, code: u8) {
+pub fn record_exit(pid: i32, status: ExitStatus) {
     if is_needed() {
-        EXITED_CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).push((pid, code));
+        EXITED_CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).push((pid, status));
         CHILD_EXITED.notify_all();
     }
 }
 
 /// Starts listening; each request is served by a separate thread.
 pub fn listen() -> Result<(), String> {
-    let listener = TcpListener::bind(("::", SLURMD_PORT)).or_else(|_| TcpListener::bind(("0.0.0.0", SLURMD_PORT)));
-    let listener =
-        listener.map_err(|error| format!("cannot listen on port {SLURMD_PORT} for steps of the job: {error}"))?;
+    let port = port();
+    let listener = TcpListener::bind(("::", port)).or_else(|_| TcpListener::bind(("0.0.0.0", port)));
+    let listener = listener.map_err(|error| format!("cannot listen on port {port} for steps of the job: {error}"))?;
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             thread::spawn(move || drop(serve(stream)));
@@ -110,7 +120,7 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
         command.current_dir(dir);
     }
     sys::unblock_signals_for(&mut command);
-    let mut child = match command.spawn() {
+    let mut child = match mpi::connect_task(&mut command).and_then(|_pmi| command.spawn()) {
         Ok(child) => child,
         Err(error) => return write_frame(&mut stream, FRAME_FAILED, error.to_string().as_bytes()),
     };
@@ -126,19 +136,19 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
         // `srun` has disconnected, so the step is no longer needed.
         sys::send(pid, SIGKILL);
     });
-    let code = wait(pid);
+    let status = wait(pid);
     for thread in [out, err].into_iter().flatten() {
         let _ = thread.join();
     }
     let answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
-    write_frame(&mut &*answers, FRAME_EXIT, &[code])?;
+    write_frame(&mut &*answers, FRAME_EXIT, &[status.code(), u8::from(matches!(status, ExitStatus::Killed(_)))])?;
     answers.shutdown(std::net::Shutdown::Both)?;
     drop(answers);
     let _ = asks.join();
     Ok(())
 }
 
-fn wait(pid: i32) -> u8 {
+fn wait(pid: i32) -> ExitStatus {
     let mut ended = EXITED_CHILDREN.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         if let Some(at) = ended.iter().position(|(child, _)| *child == pid) {
@@ -164,13 +174,13 @@ fn relay(mut from: impl Read + Send + 'static, kind: u8, to: Arc<Mutex<TcpStream
 pub struct RemoteTask(TcpStream);
 
 impl RemoteTask {
-    /// Starts a command on another node, whose container may still be starting.
-    pub fn start(host: &str, dir: &OsStr, command: &[OsString], variables: Vec<OsString>) -> io::Result<Self> {
+    /// Connects to another node, whose container may still be starting.
+    pub fn connect(host: &str) -> io::Result<Self> {
         let until = Instant::now() + CONTAINER_START_TIMEOUT;
-        let mut stream = loop {
+        let stream = loop {
             let connected = resolve::lookup(host).map_err(io::Error::other).and_then(|addresses| {
                 let address = addresses.first().ok_or_else(|| io::Error::other("the host has no address"))?;
-                TcpStream::connect_timeout(&SocketAddr::new(*address, SLURMD_PORT), Duration::from_secs(5))
+                TcpStream::connect_timeout(&SocketAddr::new(*address, port()), Duration::from_secs(5))
             });
             match connected {
                 Ok(stream) => break stream,
@@ -179,10 +189,19 @@ impl RemoteTask {
             }
         };
         stream.set_nodelay(true)?;
-        write_list(&mut stream, &[key().unwrap_or_default().into(), dir.to_owned()])?;
-        write_list(&mut stream, command)?;
-        write_list(&mut stream, &variables)?;
         Ok(Self(stream))
+    }
+
+    /// Returns the address at which the other node reaches this one.
+    pub fn local_address(&self) -> io::Result<IpAddr> {
+        Ok(self.0.local_addr()?.ip())
+    }
+
+    /// Starts the task's command.
+    pub fn start(&mut self, dir: &OsStr, command: &[OsString], variables: &[OsString]) -> io::Result<()> {
+        write_list(&mut self.0, &[key().unwrap_or_default().into(), dir.to_owned()])?;
+        write_list(&mut self.0, command)?;
+        write_list(&mut self.0, variables)
     }
 
     /// Returns another handle to the same task.
@@ -212,7 +231,11 @@ impl RemoteTask {
         match read(&mut self.0) {
             Ok((FRAME_STDOUT, bytes)) => RemoteTaskEvent::Out(bytes),
             Ok((FRAME_STDERR, bytes)) => RemoteTaskEvent::Err(bytes),
-            Ok((FRAME_EXIT, bytes)) => RemoteTaskEvent::End(bytes.first().copied().unwrap_or(1)),
+            Ok((FRAME_EXIT, bytes)) => RemoteTaskEvent::End(match bytes[..] {
+                [code, 1] => ExitStatus::Killed(code & 0x7f),
+                [code, ..] => ExitStatus::Exited(code),
+                [] => ExitStatus::Exited(1),
+            }),
             Ok((_, bytes)) => RemoteTaskEvent::Failed(String::from_utf8_lossy(&bytes).into_owned()),
             Err(error) => RemoteTaskEvent::Failed(format!("lost the connection to its node: {error}")),
         }

@@ -1,8 +1,8 @@
-//! `scontrol` inside a job: the requests that need no connection to the queue.
+//! `scontrol` inside a job: answers the requests that need no connection to the queue, and passes on the others.
 
 use std::ffi::OsString;
 
-use super::{batch, names::hosts, sys};
+use super::{batch, names::hosts, queue, sys};
 
 /// Runs one command.
 pub fn main(arguments: &[OsString]) -> Result<u8, String> {
@@ -16,15 +16,9 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
                 [] => own()?,
                 lists => lists.join(","),
             };
-            hosts(&list)?.iter().for_each(|host| println!("{host}"));
-            Ok(0)
+            super::print(&hosts(&list)?.iter().map(|host| format!("{host}\n")).collect::<String>())
         }
-        ["requeue", jobs @ ..] if !jobs.is_empty() => {
-            let own: Vec<String> =
-                ["SLURM_JOB_ID", "SLURM_JOBID"].iter().filter_map(|name| super::variable(name)).collect();
-            if let Some(other) = jobs.iter().find(|job| !own.iter().any(|own| own == *job)) {
-                return Err(format!("cannot requeue job {other}: a job can only requeue itself"));
-            }
+        ["requeue", job] if is_this_job(job) => {
             let pid = super::number("HOIST_BATCH_PID").and_then(|pid| i32::try_from(pid).ok());
             let pid = pid.ok_or("cannot requeue the job: only its script and programs that the script starts on the first node can do that")?;
             // Every process of the job now gets SIGTERM. This one must still exit with 0, which its caller checks.
@@ -32,11 +26,10 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
             sys::send(pid, batch::REQUEUE_SIGNAL);
             Ok(0)
         }
-        [] => Err("missing command: expected show hostnames [LIST] or requeue JOB".to_owned()),
-        other => Err(format!(
-            "{:?} is not available inside a job: expected show hostnames [LIST] or requeue JOB; use other commands where the \
-             job was submitted",
-            other.join(" ")
-        )),
+        _ => queue::run("scontrol", arguments),
     }
+}
+
+fn is_this_job(job: &str) -> bool {
+    ["SLURM_JOB_ID", "SLURM_JOBID", "HOIST_JOB_ID"].iter().any(|name| super::variable(name).as_deref() == Some(job))
 }

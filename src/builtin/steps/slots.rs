@@ -1,4 +1,4 @@
-//! The job's CPUs, which its steps share: `srun … &` in a loop runs as many steps at once as there are free CPUs.
+//! The job's CPUs and GPUs, which its steps share: `srun … &` in a loop runs as many steps at once as these allow.
 
 use std::{
     env,
@@ -9,13 +9,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// CPUs that a step holds until it exits. The kernel releases them even if the step is killed.
-pub struct CpuSlots {
-    _held: Vec<File>,
+/// CPUs or GPUs that a step holds until it exits. The kernel releases them even if the step is killed.
+pub struct HeldSlots {
+    /// The numbers of the slots, for each pool.
+    pub numbers: Vec<Vec<u32>>,
+    _locks: Vec<File>,
 }
 
-/// Interval at which a step polls for free CPUs.
-const CPU_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A step's request for some of the job's CPUs, or for some GPUs of one of its nodes.
+pub struct SlotRequest {
+    pub pool: String,
+    pub wanted: u32,
+    pub all: u32,
+}
+
+/// Interval at which a step polls for free slots.
+const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after which a step reports that it is waiting.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
 
@@ -30,31 +39,38 @@ fn shared(name: &str) -> Option<File> {
     })
 }
 
-/// Waits until this many of the job's CPUs are free. Returns `None` if files cannot be locked; steps then share the
-/// CPUs.
-pub fn take(wanted: u32, all: u32) -> Option<CpuSlots> {
-    // Only one step at a time acquires CPUs: otherwise two steps that each hold half of theirs could deadlock.
+/// Waits until all requests can be met. Returns `None` if files cannot be locked; steps then share everything.
+pub fn take(requests: &[SlotRequest]) -> Option<HeldSlots> {
+    // Only one step at a time acquires slots: otherwise two steps that each hold half of theirs could deadlock.
     let gate = shared("gate")?;
-    let wanted = wanted.min(all) as usize;
-    let mut say_at = Some(Instant::now() + WAIT_NOTICE_DELAY);
+    let mut notice_at = Some(Instant::now() + WAIT_NOTICE_DELAY);
     loop {
         gate.lock().ok()?;
-        let mut held = Vec::new();
-        for slot in 0..all {
-            let file = shared(&slot.to_string())?;
-            if held.len() < wanted && file.try_lock().is_ok() {
-                held.push(file);
+        let (mut numbers, mut locks, mut is_complete) = (Vec::new(), Vec::new(), true);
+        for SlotRequest { pool, wanted, all } in requests {
+            let (mut taken, wanted) = (Vec::new(), *wanted.min(all) as usize);
+            for slot in 0..*all {
+                if taken.len() == wanted {
+                    break;
+                }
+                let file = shared(&format!("{pool}-{slot}"))?;
+                if file.try_lock().is_ok() {
+                    taken.push(slot);
+                    locks.push(file);
+                }
             }
+            is_complete &= taken.len() == wanted;
+            numbers.push(taken);
         }
+        if is_complete {
+            return Some(HeldSlots { numbers, _locks: locks });
+        }
+        drop(locks);
         gate.unlock().ok()?;
-        if held.len() == wanted {
-            return Some(CpuSlots { _held: held });
+        if notice_at.take_if(|at| *at <= Instant::now()).is_some() {
+            eprintln!("srun: waiting: other steps are using the job's CPUs or GPUs; use --overlap to share them");
         }
-        drop(held);
-        if say_at.take_if(|at| *at <= Instant::now()).is_some() {
-            eprintln!("srun: waiting: other steps are using the job's CPUs; use --overlap to share them");
-        }
-        thread::sleep(CPU_POLL_INTERVAL);
+        thread::sleep(SLOT_POLL_INTERVAL);
     }
 }
 

@@ -3,9 +3,13 @@
 use std::{collections::VecDeque, ffi::OsString, os::unix::process::CommandExt, path::PathBuf, process::Command};
 
 use super::{
-    launch::{self, JobStep, StepTask},
+    gpus::{self, GpuRequest},
+    launch::{self, JobStep},
     names::hosts,
-    number, slots, variable,
+    number,
+    slots::{self, HeldSlots, SlotRequest},
+    task::StepTask,
+    variable,
 };
 
 /// Options with a value that have an effect here.
@@ -23,6 +27,11 @@ const VALUE_OPTIONS: &[(&str, &str)] = &[
     ("", "export"),
     ("", "open-mode"),
     ("", "gpus-per-task"),
+    ("G", "gpus"),
+    ("", "gres"),
+    ("", "gpus-per-node"),
+    ("", "mpi"),
+    ("", "tasks-per-node"),
     ("", "container-image"),
     ("", "container-mounts"),
     ("", "container-workdir"),
@@ -32,7 +41,6 @@ const IGNORED_VALUE_OPTIONS: &[(&str, &str)] = &[
     ("J", "job-name"),
     ("t", "time"),
     ("m", "distribution"),
-    ("G", "gpus"),
     ("p", "partition"),
     ("A", "account"),
     ("W", "wait"),
@@ -40,13 +48,10 @@ const IGNORED_VALUE_OPTIONS: &[(&str, &str)] = &[
     ("C", "constraint"),
     ("x", "exclude"),
     ("T", "threads"),
-    ("", "mpi"),
     ("", "mem"),
     ("", "mem-per-cpu"),
     ("", "mem-per-gpu"),
     ("", "mem-bind"),
-    ("", "gres"),
-    ("", "gpus-per-node"),
     ("", "gpus-per-socket"),
     ("", "gpu-bind"),
     ("", "gpu-freq"),
@@ -97,6 +102,7 @@ const FLAG_OPTIONS: &[(&str, &str)] = &[
     ("", "pty"),
     ("", "whole"),
     ("", "contiguous"),
+    ("", "external-launcher"),
     ("", "no-container-mount-home"),
     ("", "container-mount-home"),
     ("", "container-writable"),
@@ -110,7 +116,8 @@ struct SrunOptions {
     nodes: Option<u32>,
     per_node: Option<u32>,
     cpus: Option<u32>,
-    gpus: Option<u32>,
+    gpus: Option<GpuRequest>,
+    mpi: Option<String>,
     output: Option<String>,
     error: Option<String>,
     input: Option<PathBuf>,
@@ -196,9 +203,14 @@ impl SrunOptions {
         match name {
             "ntasks" => self.tasks = Some(count()?),
             "nodes" => self.nodes = Some(count()?),
-            "ntasks-per-node" => self.per_node = Some(count()?),
+            "ntasks-per-node" | "tasks-per-node" => self.per_node = Some(count()?),
             "cpus-per-task" => self.cpus = Some(count()?),
-            "gpus-per-task" => self.gpus = Some(value.rsplit(':').next().unwrap_or(value).parse().unwrap_or(1)),
+            "gpus-per-task" => self.gpus = Some(GpuRequest::PerTask(gpus::count(value))),
+            // The share of each task is more specific than that of the step.
+            "gpus" | "gres" | "gpus-per-node" if matches!(self.gpus, Some(GpuRequest::PerTask(_))) => {}
+            "gpus" => self.gpus = Some(GpuRequest::Total(gpus::count(value))),
+            "gres" | "gpus-per-node" => self.gpus = Some(GpuRequest::PerNode(gpus::count(value))),
+            "mpi" => self.mpi = Some(value.to_owned()),
             "output" => self.output = Some(value.to_owned()),
             "error" => self.error = Some(value.to_owned()),
             "input" if value == "none" => self.input = Some("/dev/null".into()),
@@ -249,6 +261,13 @@ fn check_mounts(asked: &str) -> Result<(), String> {
 /// Runs a step and returns the highest exit code of its tasks.
 pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     let options = SrunOptions::parse(arguments)?;
+    let serves_mpi = match options.mpi.clone().or_else(|| variable("SLURM_MPI_TYPE")).as_deref() {
+        Some("list") => return super::print("MPI plugin types are...\n\tnone\n\tpmi2\n\tpmix\n"),
+        Some("none") => false,
+        None | Some("pmi2" | "openmpi") => true,
+        Some(kind) if kind.starts_with("pmix") => true,
+        Some(other) => return Err(format!("--mpi={other} is not supported: expected pmix, pmi2 or none")),
+    };
     if options.command.is_empty() {
         return Err("missing command: usage: srun [OPTIONS] COMMAND [ARG...]".to_owned());
     }
@@ -257,7 +276,8 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     let step = slots::next_step();
     // If every task of the job runs the script, each one runs the step only for itself.
     let is_alone = nodes.len() > 1 && variable("HOIST_STEP_KEY").is_none();
-    let tasks = if is_alone { vec![this_task()] } else { plan(&options, &nodes)? };
+    let mut tasks = if is_alone { vec![this_task()] } else { plan(&options, &nodes)? };
+    let _held = take_resources(&options, &mut tasks, nodes.len(), is_alone)?;
     if options.pty {
         // The program replaces this process, because the terminal belongs to the job.
         let mut command = Command::new(&options.command[0]);
@@ -266,22 +286,12 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
             .envs(tasks.first().map(|task| task.variables(tasks.len(), step, &nodes)).into_iter().flatten());
         return Err(launch::cannot_start(&options.command[0], &command.exec()));
     }
-    let own_cpus = number("SLURM_CPUS_PER_TASK").unwrap_or(1);
-    let cpus = options.cpus.unwrap_or(own_cpus);
-    let on_nodes = number("SLURM_CPUS_ON_NODE").unwrap_or(1).saturating_mul(u32::try_from(nodes.len()).unwrap_or(1));
-    // Tasks may share CPUs, but all tasks of a job must be able to run at the same time.
-    let of_tasks = number("SLURM_NTASKS").unwrap_or(1).saturating_mul(own_cpus);
-    let all = on_nodes.max(of_tasks).min(4096);
-    let wanted = cpus.saturating_mul(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
-    // A step inside another step uses that step's CPUs.
-    let shares = options.overlap || is_alone || variable("SLURM_STEP_ID").is_some();
-    let _slots = if shares { None } else { slots::take(wanted, all) };
     launch::run(&JobStep {
         number: step,
         nodes,
         tasks,
         cpus: options.cpus,
-        gpus: options.gpus.or(number("SLURM_GPUS_PER_TASK")),
+        serves_mpi: serves_mpi && !is_alone,
         output: options.output,
         error: options.error,
         input: options.input,
@@ -294,9 +304,48 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     })
 }
 
+/// Waits for the step's CPUs and GPUs, and gives each task its GPUs.
+fn take_resources(
+    options: &SrunOptions,
+    tasks: &mut [StepTask],
+    nodes: usize,
+    is_alone: bool,
+) -> Result<Option<HeldSlots>, String> {
+    let gpus = options.gpus.or(number("SLURM_GPUS_PER_TASK").map(GpuRequest::PerTask));
+    let available = number("SLURM_GPUS_ON_NODE").unwrap_or(0);
+    let mut requests = gpus.map_or(Ok(Vec::new()), |gpus| gpus.slots(tasks, available))?;
+    let own_cpus = number("SLURM_CPUS_PER_TASK").unwrap_or(1);
+    let on_nodes = number("SLURM_CPUS_ON_NODE").unwrap_or(1).saturating_mul(u32::try_from(nodes).unwrap_or(1));
+    // Tasks may share CPUs, but all tasks of a job must be able to run at the same time.
+    let of_tasks = number("SLURM_NTASKS").unwrap_or(1).saturating_mul(own_cpus);
+    let wanted = options.cpus.unwrap_or(own_cpus).saturating_mul(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
+    requests.push(SlotRequest { pool: "cpu".to_owned(), wanted, all: on_nodes.max(of_tasks).min(4096) });
+    // A step inside another step uses that step's resources.
+    let shares = options.overlap || options.pty || is_alone || variable("SLURM_STEP_ID").is_some();
+    let held = if shares { None } else { slots::take(&requests) };
+    let visible: Vec<u32> = match variable("SLURM_STEP_GPUS") {
+        Some(list) => list.split(',').filter_map(|gpu| gpu.parse().ok()).collect(),
+        None => (0..available).collect(),
+    };
+    let first = |request: &SlotRequest| visible.iter().copied().take(request.wanted as usize).collect();
+    let numbers = held.as_ref().map_or_else(|| requests.iter().map(first).collect(), |held| held.numbers.clone());
+    if let Some(gpus) = gpus {
+        gpus.assign(tasks, &numbers);
+    }
+    Ok(held)
+}
+
 fn this_task() -> StepTask {
     let number = |name| number(name).unwrap_or(0);
-    StepTask { rank: number("SLURM_PROCID"), local: 0, node: number("SLURM_NODEID"), is_here: true, on_node: 1 }
+    StepTask {
+        rank: number("SLURM_PROCID"),
+        local: 0,
+        node: number("SLURM_NODEID"),
+        node_in_step: number("SLURM_NODEID"),
+        is_here: true,
+        on_node: 1,
+        gpus: None,
+    }
 }
 
 /// Distributes the step's tasks over the job's nodes: like the job's own tasks, or evenly.
@@ -337,8 +386,10 @@ fn plan(options: &SrunOptions, nodes: &[String]) -> Result<Vec<StepTask>, String
             rank: 0,
             local,
             node: u32::try_from(place).unwrap_or(0),
+            node_in_step: at,
             is_here: place == 0,
             on_node,
+            gpus: None,
         }));
     }
     (0..).zip(&mut planned).for_each(|(rank, task)| task.rank = rank);
@@ -374,6 +425,7 @@ mod tests {
         assert_eq!(planned("-n3 x").unwrap(), [(0, 0, 0), (1, 0, 1), (2, 1, 0)]);
         assert_eq!(planned("-n2 -w b x").unwrap(), [(0, 1, 0), (1, 1, 1)]);
         assert_eq!(planned("-N1 -n1 -r1 x").unwrap(), [(0, 1, 0)]);
+        assert_eq!(plan(&parse("-n1 -w b x").unwrap(), &nodes).unwrap()[0].node_in_step, 0);
         assert!(planned("-N3 x").is_err() && planned("-w c x").is_err());
     }
 }

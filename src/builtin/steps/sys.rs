@@ -1,6 +1,12 @@
 //! The few system calls that the standard library does not provide.
 
-use std::{ffi::c_int, fs, io, os::unix::process::CommandExt, process::Command, time::Duration};
+use std::{
+    ffi::c_int,
+    fmt, fs, io,
+    os::{fd::RawFd, unix::process::CommandExt},
+    process::Command,
+    time::Duration,
+};
 
 pub const SIGHUP: i32 = 1;
 pub const SIGINT: i32 = 2;
@@ -26,6 +32,10 @@ unsafe extern "C" {
     fn pthread_sigmask(how: c_int, set: *const SignalSet, old: *mut SignalSet) -> c_int;
     fn sigtimedwait(set: *const SignalSet, info: *mut u8, timeout: *const TimeSpec) -> c_int;
     fn prctl(option: c_int, ...) -> c_int;
+    fn fcntl(fd: c_int, command: c_int, ...) -> c_int;
+    fn umask(mask: u32) -> u32;
+    fn getrlimit(resource: c_int, limits: *mut [u64; 2]) -> c_int;
+    fn setrlimit(resource: c_int, limits: *const [u64; 2]) -> c_int;
 }
 
 fn all_signals() -> SignalSet {
@@ -58,6 +68,39 @@ pub fn unblock_signals_for(command: &mut Command) {
     unsafe { command.pre_exec(unblock) };
 }
 
+/// Lets a program that is about to be started inherit a descriptor.
+pub fn pass_descriptor(command: &mut Command, fd: RawFd) {
+    let keep_open = move || {
+        const F_SETFD: c_int = 2;
+        // SAFETY: the arguments are numbers.
+        if unsafe { fcntl(fd, F_SETFD, 0) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    };
+    // SAFETY: between fork and exec, the closure makes a single call that is async-signal-safe.
+    unsafe { command.pre_exec(keep_open) };
+}
+
+pub fn set_umask(mask: u32) {
+    // SAFETY: the argument is a number.
+    unsafe { umask(mask) };
+}
+
+/// Sets a soft limit, as far as the hard one allows it.
+pub fn set_soft_limit(resource: i32, soft: u64) {
+    let mut limits = [0; 2];
+    // SAFETY: on 64-bit machines a `struct rlimit` is two such numbers, and they outlive both calls.
+    unsafe {
+        if getrlimit(resource, &raw mut limits) == 0 {
+            limits[0] = soft.min(limits[1]);
+            setrlimit(resource, &raw const limits);
+        }
+    }
+}
+
+/// Makes [`next_signal`] return.
+pub fn wake_main_thread() {
+    send(i32::try_from(std::process::id()).unwrap_or(0), SIGCHLD);
+}
+
 /// Waits for a signal; returns `None` if none arrives in time.
 pub fn next_signal(limit: Duration) -> Option<i32> {
     let set = all_signals();
@@ -85,19 +128,46 @@ pub fn adopt_orphans() {
     unsafe { prctl(PR_SET_CHILD_SUBREAPER, 1_usize, 0_usize, 0_usize, 0_usize) };
 }
 
-/// Reaps the next child that has exited; returns its pid and exit code.
-pub fn reap() -> Option<(i32, u8)> {
+/// Reaps the next child that has exited; returns its pid and how it ended.
+pub fn reap() -> Option<(i32, ExitStatus)> {
     const WNOHANG: c_int = 1;
     let mut status = 0;
     // SAFETY: the status outlives the call.
     let pid = unsafe { waitpid(-1, &raw mut status, WNOHANG) };
-    (pid > 0).then(|| (pid, exit_code(status)))
+    (pid > 0).then(|| (pid, ExitStatus::from_wait(status)))
 }
 
-/// Converts a wait status to an exit code as shells do.
-fn exit_code(status: i32) -> u8 {
-    let signal = status & 0x7f;
-    if signal == 0 { (status >> 8 & 0xff) as u8 } else { 128 + signal as u8 }
+/// How a process ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExitStatus {
+    Exited(u8),
+    Killed(u8),
+}
+
+impl ExitStatus {
+    fn from_wait(status: i32) -> Self {
+        match (status & 0x7f) as u8 {
+            0 => Self::Exited((status >> 8 & 0xff) as u8),
+            signal => Self::Killed(signal),
+        }
+    }
+
+    /// Returns the exit code as shells report it.
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Exited(code) => code,
+            Self::Killed(signal) => signal | 128,
+        }
+    }
+}
+
+impl fmt::Display for ExitStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(code) => write!(f, "exited with exit code {code}"),
+            Self::Killed(signal) => write!(f, "ended by signal {signal}"),
+        }
+    }
 }
 
 /// A descendant of this process.
@@ -169,6 +239,8 @@ mod tests {
         let found = process(7, "7 (a) b (c) S 3 7 7 0").unwrap();
         assert_eq!((found.parent, found.name.as_str()), (3, "a) b (c"));
         assert_eq!(process(7, "7 (sh) Z 3 7"), None);
-        assert_eq!((exit_code(3 << 8), exit_code(15)), (3, 143));
+        let statuses = [255 << 8, 15].map(ExitStatus::from_wait);
+        assert_eq!(statuses, [ExitStatus::Exited(255), ExitStatus::Killed(15)]);
+        assert_eq!(statuses.map(ExitStatus::code), [255, 143]);
     }
 }

@@ -32,7 +32,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("leader", &["error"]),
         ("peers", &["caller", "sweep"]),
         ("members", &["peers", "protocol_version"]),
-        ("ca", &["caller", "leader", "members", "peers", "protocol_version", "retry", "sweep"]),
+        ("ca", &["caller", "hash", "leader", "members", "peers", "protocol_version", "retry", "sweep"]),
         // Entry points for other components.
         (
             "dispatcher",

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use hoist_choice::{DeviceKey, DeviceLedger};
-use hoist_proto::spec::{DeviceMetrics, DeviceUsageTotals};
+use hoist_proto::spec::{DeviceMetrics, DeviceReport, DeviceUsageTotals};
 
 /// If two measurements are further apart than this, the time between them is not counted.
 const MAX_MEASUREMENT_GAP: Duration = Duration::from_secs(60);
@@ -12,11 +12,16 @@ const MAX_MEASUREMENT_GAP: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct UsageByHolder {
     of: BTreeMap<String, DeviceUsageTotals>,
+    by_device: BTreeMap<String, BTreeMap<DeviceKey, DeviceReport>>,
 }
 
 impl UsageByHolder {
     pub(crate) fn of(&self, holder: &str) -> DeviceUsageTotals {
         self.of.get(holder).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn by_device(&self, holder: &str) -> Vec<DeviceReport> {
+        self.by_device.get(holder).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
     pub(crate) fn all(&self) -> Vec<(String, DeviceUsageTotals)> {
@@ -26,6 +31,7 @@ impl UsageByHolder {
     /// Forgets all holders that `keep` rejects. Former holders stay until then, so that their final usage can be read.
     pub(crate) fn retain_holders(&mut self, keep: impl Fn(&str) -> bool) {
         self.of.retain(|holder, _| keep(holder));
+        self.by_device.retain(|holder, _| keep(holder));
     }
 
     /// Adds a device's usage during `span` to its holders, in proportion to their parts.
@@ -52,12 +58,17 @@ impl UsageByHolder {
                 Some(parts) => f64::from(parts) / f64::from(shares.max(1)),
             };
             let millis = span.as_millis() as f64 * part;
-            let used = self.of.entry(hold.holder.clone()).or_default();
+            let mut used = DeviceUsageTotals::default();
             if let Some(percent) = now.utilisation {
                 used.measured_millis += millis.round() as u64;
                 used.busy_millis += (millis * f64::from(percent.min(100)) / 100.0).round() as u64;
             }
             used.energy_millijoules += (energy.unwrap_or(0) as f64 * part).round() as u64;
+            self.of.entry(hold.holder.clone()).or_default().add(&used);
+            let new = || DeviceReport { kind: key.0.clone(), name: key.1.clone(), ..DeviceReport::default() };
+            let report = self.by_device.entry(hold.holder.clone()).or_default().entry(key.clone()).or_insert_with(new);
+            report.used.add(&used);
+            (report.peak_memory, report.memory) = (report.peak_memory.max(now.memory_used), now.memory_total);
         }
     }
 }
@@ -83,6 +94,10 @@ mod tests {
         uses.add(&ledger, &key, 4, Some(&figures(Some(1000))), &figures(Some(5000)), second);
         let expected = DeviceUsageTotals { measured_millis: 500, busy_millis: 125, energy_millijoules: 2000 };
         assert_eq!(uses.of("half"), expected);
+        assert_eq!(
+            uses.by_device("half").iter().map(|one| (&*one.name, one.used)).collect::<Vec<_>>(),
+            [("0", expected)]
+        );
         // Without a valid counter, the energy is calculated from the power. A counter that has decreased is not valid.
         uses.add(&ledger, &key, 4, Some(&figures(Some(9000))), &figures(Some(10)), second);
         assert_eq!(uses.of("half").energy_millijoules, 52_000);

@@ -8,6 +8,11 @@ use crate::metrics::ContainerAction;
 use crate::model::{CopyOptions, PathStat};
 
 impl Engine {
+    /// Returns the directory for files that only exist while the machine runs.
+    pub fn run_root(&self) -> &std::path::Path {
+        &self.inner.options.run_root
+    }
+
     /// Returns a warning if some of these containers have mounted the socket of an earlier daemon.
     pub fn lost_socket_warning(&self, containers: &[crate::Container]) -> Option<String> {
         crate::lifecycle::mounts::api_socket::lost_socket_warning(containers, self.inner.options.api_socket.as_deref())

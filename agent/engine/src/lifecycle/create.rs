@@ -7,7 +7,7 @@ use hoist_proto::label;
 use hoist_proto::spec::{ContainerSpec, FileContent, Mount, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
 use hoist_proto::unit::parse_bytes;
 
-use super::{labels, mounts};
+use super::{job, labels, mounts};
 use crate::container::{ContainerHandle, write_json};
 use crate::inner::EngineInner;
 use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerRunState, CreatedContainer};
@@ -63,6 +63,7 @@ impl EngineInner {
         self.choose_runtime(&mut spec)?;
         let wanted = platform(&spec)?;
         let image = self.options.images.get_for(&spec.image, wanted.as_ref()).await?;
+        job::check_image_owner(&spec, &image)?;
         if wanted.is_none() {
             warnings.extend(hoist_image::Platform::host().warning(&image.config.platform()));
         }

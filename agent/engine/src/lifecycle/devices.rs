@@ -50,6 +50,11 @@ impl EngineInner {
             devices.claim(id.as_str(), &requests, &previous, &claimed.effective.env, &name)
         })
         .await?;
+        if record.spec.run_as.as_ref().is_some_and(|run_as| run_as.node_files) {
+            // The node's own files already have the driver, and nothing may be created in them.
+            grant.edits.mounts.retain(|mount| mount.container_path.starts_with("/dev/"));
+            grant.edits.hooks.clear();
+        }
         grant.adapt_to_image(root);
         if let Err(error) = self.add_libraries_to_loader_cache(handle, std::mem::take(&mut grant.libraries)).await {
             tracing::warn!(container = %handle.id, %error, "cannot add the libraries of the container's devices to its loader's cache");
@@ -121,11 +126,12 @@ fn requests_devices(record: &ContainerRecord, by_runtime: bool) -> bool {
 const VISIBLE_DEVICES_PREFIX: &str = "NVIDIA_VISIBLE_DEVICES=";
 
 /// Returns the GPUs that the container's variable requests. An image's own variable only counts with NVIDIA's runtime:
-/// CUDA images request all GPUs, and every container of such an image would reserve them.
+/// CUDA images request all GPUs, and every container of such an image would reserve them. A job only gets what the
+/// queue has assigned to it.
 fn visible(record: &ContainerRecord, by_runtime: bool) -> Option<&str> {
     let env = if by_runtime { &record.effective.env } else { &record.spec.env };
     let said = env.iter().rev().find_map(|variable| variable.strip_prefix(VISIBLE_DEVICES_PREFIX))?;
-    (!matches!(said, "" | "none" | "void")).then_some(said)
+    (!matches!(said, "" | "none" | "void") && !super::job::is_job(&record.spec)).then_some(said)
 }
 
 /// Returns the container's requests, including the one in its variable.

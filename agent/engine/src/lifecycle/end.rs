@@ -74,6 +74,7 @@ impl EngineInner {
     pub(crate) async fn handle_exit(self: &Arc<Self>, handle: &Arc<ContainerHandle>, exit: ProcessExit) -> Result<()> {
         let record = handle.record();
         handle.cell().care.cancel();
+        let report = self.run_report(&record, &exit).await;
         let vanishes = record.spec.auto_remove
             && record.spec.restart == RestartPolicy::No
             && !self.closing.is_cancelled()
@@ -97,6 +98,7 @@ impl EngineInner {
             state.pid = None;
             state.exit_code = Some(exit.code);
             state.oom_killed = exit.oom_killed;
+            state.report = report;
             state.finished_at = Some(exit.finished_at);
             state.status = if next.is_some() { ContainerStatus::Restarting } else { ContainerStatus::Exited };
             state.restart_count += u32::from(next.is_some());

@@ -79,6 +79,9 @@ async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endp
     }
     if spec.network_mode == NetworkMode::Host {
         let mut text = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+        if super::job::is_job(spec) {
+            text = without_loopback_names(&text, &extra.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>());
+        }
         for (name, address) in extra {
             text.push_str(&format!("{address}\t{name}\n"));
         }
@@ -87,6 +90,21 @@ async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endp
     let ipv6 = endpoints.iter().any(|endpoint| endpoint.ipv6.is_some());
     let domain = spec.domainname.as_deref().unwrap_or_default();
     Ok(files::hosts(&record.effective.hostname, domain, &addresses(endpoints), &extra, ipv6))
+}
+
+/// Removes names from the loopback entries of a hosts file. Debian maps a machine's own name to 127.0.1.1, where a
+/// program that listens at its host name could not be reached by the job's other nodes.
+fn without_loopback_names(hosts: &str, names: &[&str]) -> String {
+    let line = |line: &str| {
+        let mut words = line.split_whitespace().peekable();
+        if !words.peek().and_then(|address| address.parse::<IpAddr>().ok()).is_some_and(|address| address.is_loopback())
+        {
+            return format!("{line}\n");
+        }
+        let kept: Vec<&str> = words.filter(|word| *word == "localhost" || !names.contains(word)).collect();
+        if kept.len() > 1 { format!("{}\n", kept.join(" ")) } else { String::new() }
+    };
+    hosts.lines().map(line).collect()
 }
 
 impl EngineInner {

@@ -1,10 +1,12 @@
 //! The container lifecycle, from creation to removal.
 
+mod account;
 mod checkpoint;
 mod create;
 mod devices;
 mod end;
 mod files;
+mod job;
 mod labels;
 mod marker;
 pub(crate) mod mounts;

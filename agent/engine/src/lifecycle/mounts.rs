@@ -11,6 +11,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
 use hoist_toolbox::blocking;
 
+use super::job;
 use super::run_as::{self, OpenedMountSource};
 use crate::events::{EventActor, PendingEvent};
 use crate::inner::EngineInner;
@@ -241,7 +242,9 @@ pub(super) async fn prepare_sources(
                 ReadyMount::Tmpfs { target, options }
             }
             MountKind::Image => {
-                let mut lower = engine.options.images.get(&source).await?.layer_dirs;
+                let mounted = engine.options.images.get(&source).await?;
+                job::check_image_owner(&record.spec, &mounted)?;
+                let mut lower = mounted.layer_dirs;
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
                     lower = lower.iter().filter_map(|dir| hoist_volume::subpath(dir, sub).ok()).collect();
                     if lower.is_empty() {
@@ -262,7 +265,19 @@ pub(super) async fn prepare_sources(
             MountKind::Npipe | MountKind::Cluster => continue,
         });
     }
-    if record.spec.run_as.is_some() {
+    if let Some(person) = &record.spec.run_as {
+        if person.node_files {
+            for dir in run_as::open_node_files(record, person).await? {
+                // Directories that the node mounts later, such as homes on demand, must appear in the job too.
+                mounts.push(dir.mount(BindOptions {
+                    recursive: true,
+                    propagation: "rslave".into(),
+                    ..BindOptions::default()
+                })?);
+                opened.push(dir);
+            }
+        }
+        mounts.extend(run_as::open_home(record, person, root, &mut opened).await);
         run_as::check(record, root, &opened)?;
     }
     Ok((mounts, opened))

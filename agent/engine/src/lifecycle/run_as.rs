@@ -24,6 +24,9 @@ const ROOT_OWNED_DIRS: [&str; 5] = ["/root", "/var/cache", "/var/lib", "/var/log
 /// Exceptions below those directories, which are shared or belong to the user.
 const USER_WRITABLE_DIRS: [&str; 2] = ["/dev/shm", "/run/user"];
 
+/// The directories that a job has for itself even on the node's files.
+const OWN_DIRS: [&str; 4] = ["/.hoist", "/dev", "/proc", "/sys"];
+
 /// A mount source that was opened with the user's permissions. The mount refers to the open file, which must therefore
 /// stay open until the container has started.
 #[derive(Debug)]
@@ -54,6 +57,16 @@ impl OpenedMountSource {
             options.read_only_recursive = options.recursive;
         }
         Ok(ReadyMount::Bind { source, target: self.target.clone(), options })
+    }
+
+    /// Returns whether a path of the container is in this mount.
+    pub(super) fn covers(&self, path: &str) -> bool {
+        Path::new(path).starts_with(&self.target)
+    }
+
+    /// Returns whether a path of the container exists in this mount.
+    pub(super) fn provides(&self, path: &str) -> bool {
+        Path::new(path).strip_prefix(&self.target).is_ok_and(|rest| rest.as_os_str().is_empty() || self.has(rest))
     }
 
     /// Returns whether the rest of the container's path exists in this mount, without any symbolic link.
@@ -96,6 +109,49 @@ fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> 
         work()
     };
     std::thread::scope(|scope| scope.spawn(in_thread).join()).unwrap_or_else(|_| Err(io::Error::other("a bug")))
+}
+
+/// Returns the node's directories that make up the files of a job that runs on them, except those at which it has
+/// mounts of its own.
+pub(super) async fn open_node_files(record: &ContainerRecord, run_as: &RunAs) -> Result<Vec<OpenedMountSource>> {
+    let names = fs_err::read_dir("/")?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    // The rest of `/var` is read-only.
+    let dirs = names.map(|name| format!("/{name}")).chain(["/var/tmp".to_owned()]);
+    let is_taken = |dir: &str| record.mounts.iter().any(|planned| crate::spec::clean(&planned.mount.target) == dir);
+    let dirs: Vec<String> = dirs.filter(|dir| !OWN_DIRS.contains(&dir.as_str()) && !is_taken(dir)).collect();
+    let person = run_as.clone();
+    let open_all = move || {
+        let opened = |dir: String| {
+            // Files, and directories that the user cannot reach, are left out.
+            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+            let file = rustix::fs::open(&dir, flags, Mode::empty()).ok()?;
+            Some(OpenedMountSource { file, source: dir.clone(), target: dir })
+        };
+        with_rights_of(&person, || Ok(dirs.into_iter().filter_map(opened).collect()))
+    };
+    Ok(blocking(open_all).await?)
+}
+
+/// Opens the user's home directory, if the job is to have it, the node has it, and it gets in the way of nothing.
+pub(super) async fn open_home(
+    record: &ContainerRecord,
+    run_as: &RunAs,
+    root: &LayerUnion,
+    opened: &mut Vec<OpenedMountSource>,
+) -> Option<ReadyMount> {
+    let home = crate::spec::clean(run_as.home.as_ref()?);
+    if is_systems(Path::new(&home)) || opened.iter().any(|mount| mount.covers(&home)) {
+        return None;
+    }
+    let source = OpenedMountSource::new(run_as, &home, &home, false).await.ok()?;
+    let ready = source.mount(BindOptions { recursive: true, ..BindOptions::default() }).ok()?;
+    opened.push(source);
+    let is_taken = record.mounts.iter().any(|planned| crate::spec::clean(&planned.mount.target) == home);
+    if is_taken || check(record, root, opened).is_err() {
+        opened.pop();
+        return None;
+    }
+    Some(ready)
 }
 
 /// Checks that nothing has to be created below the user's mounts, and that they cannot be reached through other paths.

@@ -14,14 +14,14 @@ use hoist_runtime::supervisor::{
 use hoist_toolbox::ids::AvailableIds;
 use tokio_util::sync::CancellationToken;
 
-use super::{files, labels, mounts, network};
+use super::{account, files, labels, mounts, network};
 use crate::container::ContainerHandle;
 use crate::events::PendingEvent;
 use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerStatus};
 use crate::record::ContainerRecord;
-use crate::rootfs::{LayerUnion, ResolvedUser, reexec_user, resolve_run_as, resolve_user};
+use crate::rootfs::{LayerUnion, ResolvedUser, reexec_user, resolve_job_user, resolve_user};
 use crate::spec::{NamespaceChoice, NamespacePaths, OciSpecInput, all_host_devices, build, find_blocks, find_devices};
 use crate::{EngineError, Result, logging};
 
@@ -103,6 +103,7 @@ impl EngineInner {
                     state.exit_code = None;
                     state.error.clear();
                     state.oom_killed = false;
+                    state.report = None;
                     state.stopped_by_hand = false;
                     state.interrupted = false;
                     state.health = record.effective.healthcheck.is_some().then(ContainerHealth::default);
@@ -162,22 +163,27 @@ impl EngineInner {
         let prepare = async {
             let (mut mounts, opened) = mounts::prepare_sources(self, record, &root, &image).await?;
             mounts.extend(files::ready_files(self, record)?);
-            let user = match &record.spec.run_as {
-                Some(run_as) => resolve_run_as(&root, run_as)?,
-                None => first_user(&root, record)?,
+            let Some(run_as) = &record.spec.run_as else {
+                return Ok((mounts, opened, first_user(&root, record)?, Vec::new()));
             };
-            Ok::<_, EngineError>((mounts, opened, user))
+            let dir = self.container_dir(&record.id);
+            let files = account::ContainerFiles { dir: &dir, root: &root, upper: &snapshot.upper, opened: &opened };
+            let accounts = account::prepare(record, run_as, &files).await?;
+            Ok::<_, EngineError>((mounts, opened, resolve_job_user(&dir, &root, run_as)?, accounts))
         };
         // Wait for both even if one fails, so that it is known what the other has created.
         let (attached, prepared) = tokio::join!(attach, prepare);
         // The opened mount sources must stay open until the container runs.
-        let ((sandbox, endpoints), (mut mounts, _opened, user)) = (attached?, prepared?);
-        let names = files::write_network_files(self, handle, record, &endpoints).await?;
+        let ((sandbox, endpoints), (mut mounts, _opened, user, accounts)) = (attached?, prepared?);
+        let mut names = files::write_network_files(self, handle, record, &endpoints).await?;
+        names.extend(accounts);
         labels::apply(self, record, (&snapshot.upper, &snapshot.lower), &mut mounts, &names).await?;
         let selinux = self.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux);
         let record = &self.with_link_variables(record).await?;
         let edits = self.claim_devices(handle, record, &root).await?;
         let spec = &record.spec;
+        let (mut devices, assigned) = (devices(spec)?, handle.cell().state.devices.clone());
+        self.keep_to_allocation(spec, assigned, &mut devices).await?;
         let cgroup = self.cgroup_path(record);
         let namespaces = self.namespaces(spec, sandbox)?;
         let shm = self.shared_memory(handle, spec, &selinux.mount)?;
@@ -187,7 +193,7 @@ impl EngineInner {
             mounts,
             files: names,
             namespaces,
-            devices: devices(spec)?,
+            devices,
             edits: &edits,
             blocks: find_blocks(&spec.resources),
             cgroup: &cgroup,

@@ -1,7 +1,9 @@
 //! Converts `user[:group]` to numbers, using the container's own passwd and group files.
 
+use std::path::Path;
+
 use hoist_proto::spec::RunAs;
-use hoist_toolbox::ids::AvailableIds;
+use hoist_toolbox::ids::{self, AvailableIds};
 
 use super::LayerUnion;
 use crate::{EngineError, Result};
@@ -21,6 +23,13 @@ pub(crate) fn resolve_user(root: &LayerUnion, text: &str, extra: &[String]) -> R
     let read = |path| -> Result<String> {
         Ok(root.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default())
     };
+    let keeps_groups = extra.iter().any(|group| group == ids::KEEP_GROUPS);
+    if keeps_groups && (extra.len() > 1 || !AvailableIds::are_mapped()) {
+        return Err(EngineError::InvalidParameter(
+            "group-add keep-groups is for rootless daemons, and cannot be combined with other groups".into(),
+        ));
+    }
+    let extra = if keeps_groups { &[] } else { extra };
     let found = lookup(&read("/etc/passwd")?, &read("/etc/group")?, text, extra);
     let mut found = found.map_err(EngineError::InvalidParameter)?;
     if AvailableIds::is_single_id() {
@@ -31,15 +40,28 @@ pub(crate) fn resolve_user(root: &LayerUnion, text: &str, extra: &[String]) -> R
             ));
         }
         found.groups.clear();
+    } else if keeps_groups {
+        found.groups = ids::UNCHANGED_GROUPS.to_vec();
     }
     Ok(found)
 }
 
-/// Returns the identity of an unprivileged host user. Only the home directory is taken from the image's files: the user
+/// The file in a job container's directory that replaces its `/etc/passwd`.
+pub(crate) const PASSWD_FILE: &str = "passwd";
+
+/// Returns the user of a job's processes. `dir` is the engine's directory for the container.
+pub(crate) fn resolve_job_user(dir: &Path, root: &LayerUnion, run_as: &RunAs) -> Result<ResolvedUser> {
+    let passwd = match std::fs::read(dir.join(PASSWD_FILE)) {
+        Ok(written) => written,
+        // An earlier release has started the container.
+        Err(_) => root.read("/etc/passwd")?.unwrap_or_default(),
+    };
+    Ok(resolve_run_as(&String::from_utf8_lossy(&passwd), run_as))
+}
+
+/// Returns the identity of an unprivileged host user. Only the home directory is taken from the passwd file: the user
 /// may have built the image, and given the uid another meaning there.
-pub(crate) fn resolve_run_as(root: &LayerUnion, run_as: &RunAs) -> Result<ResolvedUser> {
-    let passwd = root.read("/etc/passwd")?.unwrap_or_default();
-    let passwd = String::from_utf8_lossy(&passwd);
+pub(crate) fn resolve_run_as(passwd: &str, run_as: &RunAs) -> ResolvedUser {
     let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
     let line = lines.find(|fields| fields.get(2).is_some_and(|uid| *uid == run_as.uid.to_string()));
     let home = line.and_then(|fields| fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned()));
@@ -48,7 +70,7 @@ pub(crate) fn resolve_run_as(root: &LayerUnion, run_as: &RunAs) -> Result<Resolv
     groups.dedup();
     groups.retain(|gid| *gid != run_as.gid);
     groups.insert(0, run_as.gid);
-    Ok(ResolvedUser { uid: run_as.uid, gid: run_as.gid, groups, home })
+    ResolvedUser { uid: run_as.uid, gid: run_as.gid, groups, home }
 }
 
 fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::result::Result<ResolvedUser, String> {

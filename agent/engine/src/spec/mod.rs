@@ -152,8 +152,11 @@ fn convert(input: &OciSpecInput<'_>, host_masked_paths: &[String]) -> Result<Spe
         .set_annotations(Some(spec.annotations.clone().into_iter().collect()))
         .set_linux(Some(linux));
     cdi::apply(input.edits, &mut built)?;
-    if let Some(mounts) = built.mounts_mut().as_mut().filter(|_| spec.run_as.is_some()) {
+    if let Some((mounts, run_as)) = built.mounts_mut().as_mut().zip(spec.run_as.as_ref()) {
         mounts::put_opened_last(mounts);
+        if run_as.node_files {
+            mounts::put_on_node_files(mounts, &input.files);
+        }
     }
     Ok(built)
 }

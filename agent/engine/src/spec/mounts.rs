@@ -87,6 +87,14 @@ pub(super) fn put_opened_last(list: &mut [Mount]) {
     list.sort_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
 }
 
+/// Moves Hoist's own files in `/etc` behind the node's directories, which would hide them. Those that the node lacks are
+/// left out, because nothing may be created there.
+pub(super) fn put_on_node_files(list: &mut Vec<Mount>, files: &[(&'static str, PathBuf)]) {
+    let is_own = |mount: &Mount| files.iter().any(|(place, _)| mount.destination() == Path::new(place));
+    list.retain(|mount| !is_own(mount) || mount.destination().is_file());
+    list.sort_by_key(is_own);
+}
+
 fn target(mount: &ReadyMount) -> &str {
     match mount {
         ReadyMount::Bind { target, .. } | ReadyMount::Tmpfs { target, .. } | ReadyMount::Overlay { target, .. } => {

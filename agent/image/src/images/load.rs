@@ -20,7 +20,7 @@ use super::pull::wanted_layers;
 use super::{ImageStore, LoadedImage, blocking};
 use crate::error::Error;
 use crate::pipeline::{Compression, decompress};
-use crate::progress::{LayerPhase, PullEvent, TransferProgress};
+use crate::progress::{LayerPhase, PullEvent, TransferProgress, silent};
 use crate::reference::Reference;
 use crate::store::{BlobStore, DigestPin, DigestPins, IndexMember, MAX_DOCUMENT_BYTES};
 use crate::tarball::{TarEntryKind, TarError, TarReader};
@@ -83,13 +83,35 @@ impl ImageStore {
         platforms: Vec<Platform>,
         progress: Arc<dyn TransferProgress>,
     ) -> Result<Vec<LoadedImage>, Error> {
+        self.load_named(reader, platforms, None, progress).await
+    }
+
+    /// Loads an archive with one image for this machine's platform, and gives it only this name.
+    ///
+    /// # Errors
+    /// Fails if the archive is invalid, or has several images.
+    pub async fn load_as(
+        &self,
+        reader: impl AsyncRead + Send + Unpin + 'static,
+        name: &Reference,
+    ) -> Result<(), Error> {
+        self.load_named(reader, vec![Platform::host()], Some(name), silent()).await.map(drop)
+    }
+
+    async fn load_named(
+        &self,
+        reader: impl AsyncRead + Send + Unpin + 'static,
+        platforms: Vec<Platform>,
+        name: Option<&Reference>,
+        progress: Arc<dyn TransferProgress>,
+    ) -> Result<Vec<LoadedImage>, Error> {
         let bridge = SyncIoBridge::new(reader);
         let (blobs, pins) = (self.inner.blobs.clone(), self.inner.pins.clone());
         let read =
             blocking(move || read(BufReader::with_capacity(WRITE_BUFFER_BYTES, bridge), &blobs, &pins, &*progress))
                 .await;
         let result = match read {
-            Ok(contents) => self.take(&contents, &platforms).await,
+            Ok(contents) => self.take(&contents, &platforms, name).await,
             Err(error) => Err(error),
         };
         if result.is_err() {
@@ -99,7 +121,12 @@ impl ImageStore {
         result
     }
 
-    async fn take(&self, contents: &ArchiveContents, platforms: &[Platform]) -> Result<Vec<LoadedImage>, Error> {
+    async fn take(
+        &self,
+        contents: &ArchiveContents,
+        platforms: &[Platform],
+        only_name: Option<&Reference>,
+    ) -> Result<Vec<LoadedImage>, Error> {
         let layout = contents.get("index.json").map(|index| self.document::<Index>(index, "index.json")).transpose()?;
         let mut groups = match (contents.get("manifest.json"), layout) {
             // Docker's list contains only one platform for each name.
@@ -115,6 +142,15 @@ impl ImageStore {
                 ));
             }
         };
+        if let Some(name) = only_name {
+            let [group] = groups.as_mut_slice() else {
+                return Err(Error::invalid(
+                    "the archive",
+                    format!("has {} images, but exactly one is expected", groups.len()),
+                ));
+            };
+            group.names = vec![name.clone()];
+        }
         if !platforms.is_empty() {
             for group in &mut groups {
                 group.only(platforms)?;

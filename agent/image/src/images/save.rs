@@ -207,6 +207,13 @@ impl ImageStore {
             let mut out =
                 LayoutWriter { tar: TarWriter::new(BufWriter::with_capacity(WRITE_BUFFER_BYTES, bridge)), store };
             out.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
+            // Apptainer does not create missing directories when it unpacks an archive.
+            let algorithms: BTreeSet<_> =
+                documents.keys().chain(blobs.keys()).map(|blob| blob.algorithm().name()).collect();
+            out.directory("blobs/")?;
+            for algorithm in algorithms {
+                out.directory(&format!("blobs/{algorithm}/"))?;
+            }
             for (digest, bytes) in &documents {
                 out.file(&place(digest), bytes)?;
             }
@@ -327,6 +334,12 @@ impl<W: Write> LayoutWriter<W> {
     fn entry(&mut self, name: &str, size: u64, data: &mut dyn Read) -> Result<(), Error> {
         let entry = TarEntry { size, ..TarEntry::new(name, TarEntryKind::File, 0o644) };
         self.tar.append(&entry, data).map_err(write_error)
+    }
+
+    fn directory(&mut self, name: &str) -> Result<(), Error> {
+        self.tar
+            .append(&TarEntry::new(name, TarEntryKind::Directory, 0o755), &mut std::io::empty())
+            .map_err(write_error)
     }
 
     fn file(&mut self, name: &str, mut bytes: &[u8]) -> Result<(), Error> {

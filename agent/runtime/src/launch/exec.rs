@@ -186,9 +186,10 @@ fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
     }
     // From here on the container's processes see this one, which still has the host process's memory.
     sys::prctl(libc::PR_SET_DUMPABLE, 0, 0).step("become untraceable")?;
-    // In single-id mode, the first process may have a namespace in which it is not root; this one has its own user.
+    // The first process may have a namespace in which it has renamed its user; this one has its own user.
     let one_id = AvailableIds::is_single_id();
-    let others = joining.namespaces & !CLONE_NEWPID & if one_id { !CLONE_NEWUSER } else { u64::MAX };
+    let others =
+        joining.namespaces & !CLONE_NEWPID & if one_id || process.keeps_groups { !CLONE_NEWUSER } else { u64::MAX };
     if others != 0 {
         sys::setns(joining.init.as_fd(), others).step("join the container's namespaces")?;
     }

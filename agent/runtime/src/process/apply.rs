@@ -83,7 +83,7 @@ pub(crate) fn set_identity(plan: &ProcessPlan, set_groups: bool) -> Result<(), S
     if let Some(umask) = plan.umask {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(umask));
     }
-    if set_groups {
+    if set_groups && !plan.keeps_groups {
         sys::setgroups(&plan.groups).step("set supplementary groups")?;
     } else if !plan.groups.is_empty() {
         return Err(StepError::invalid(

@@ -3,6 +3,8 @@
 use std::ffi::{CString, OsStr};
 use std::os::unix::ffi::OsStrExt;
 
+use hoist_toolbox::ids;
+use hoist_toolbox::ids::AvailableIds;
 use oci_spec::runtime::{
     IOPriorityClass, LinuxMemoryPolicy, LinuxPersonalityDomain, LinuxSchedulerFlag, LinuxSchedulerPolicy,
     MemoryPolicyFlagType, MemoryPolicyModeType, PosixRlimitType, Process, Scheduler,
@@ -10,7 +12,7 @@ use oci_spec::runtime::{
 
 use super::caps::CapPlan;
 use crate::launch::{LaunchError, TerminalSize};
-use crate::sys::SchedAttr;
+use crate::sys::{self, SchedAttr};
 
 /// All settings of a process that are independent of its container.
 #[derive(Debug, Clone)]
@@ -21,6 +23,10 @@ pub(crate) struct ProcessPlan {
     pub uid: u32,
     pub gid: u32,
     pub groups: Vec<u32>,
+    /// Whether the process keeps the supplementary groups of the user who has started the runtime.
+    pub keeps_groups: bool,
+    /// Whether `uid` and `gid` are other names for that user, instead of ids of their own.
+    pub renames_user: bool,
     pub umask: Option<u32>,
     /// Empty if the spec has no capabilities.
     pub caps: CapPlan,
@@ -73,13 +79,18 @@ impl ProcessPlan {
         {
             return Err(invalid(format!("process.user.umask {umask:o} is more than 777 (octal)")));
         }
+        let groups = user.additional_gids().clone().unwrap_or_default();
+        let keeps_groups = groups == ids::UNCHANGED_GROUPS && AvailableIds::are_mapped();
+        let is_owner = AvailableIds::is_single_id() || keeps_groups && ids::owner_uid() == Some(user.uid());
         Ok(Self {
             args: c_strings("process.args", args)?,
             env: c_strings("process.env", process.env().as_deref().unwrap_or_default())?,
             cwd: c_string("process.cwd", cwd.as_bytes())?,
             uid: user.uid(),
             gid: user.gid(),
-            groups: user.additional_gids().clone().unwrap_or_default(),
+            groups: if keeps_groups { Vec::new() } else { groups },
+            keeps_groups,
+            renames_user: is_owner && (user.uid(), user.gid()) != (0, 0),
             umask,
             caps: process.capabilities().as_ref().map(CapPlan::new).unwrap_or_default(),
             rlimits: rlimits(process)?,
@@ -114,7 +125,11 @@ fn rlimits(process: &Process) -> Result<Vec<(u32, libc::rlimit64)>, LaunchError>
                 limit.hard()
             )));
         }
-        limits.push((resource, libc::rlimit64 { rlim_cur: limit.soft(), rlim_max: limit.hard() }));
+        // Without root, "unlimited" means as much as this user may have.
+        let highest = if AvailableIds::are_mapped() { sys::hard_limit(resource) } else { u64::MAX };
+        let [rlim_cur, rlim_max] =
+            [limit.soft(), limit.hard()].map(|value| if value == u64::MAX { highest } else { value });
+        limits.push((resource, libc::rlimit64 { rlim_cur, rlim_max }));
     }
     Ok(limits)
 }

@@ -419,6 +419,14 @@ pub(crate) fn parse_version(text: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
+/// Returns this process's hard limit of a resource, by the kernel's number for it.
+pub(crate) fn hard_limit(resource: u32) -> u64 {
+    let mut limit = libc::rlimit64 { rlim_cur: u64::MAX, rlim_max: u64::MAX };
+    // SAFETY: `limit` lives through the call, which sets no new limit. If the call fails, `limit` is unchanged.
+    unsafe { libc::prlimit64(0, resource, std::ptr::null(), &raw mut limit) };
+    limit.rlim_max
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

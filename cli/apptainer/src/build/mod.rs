@@ -316,14 +316,20 @@ impl DefinitionBuilder<'_> {
                 squashfs::extract(&reader, root)?;
                 Ok(native())
             }
+            "oras" => {
+                let source = ImageSource::parse(OsStr::new(&format!("oras://{}", from()?)))?;
+                files::tree(&crate::image::root(&source, self.registry)?, root, false)?;
+                Ok(native())
+            }
             "scratch" => Ok(native()),
-            "debootstrap" | "yum" | "dnf" | "zypper" | "arch" | "busybox" | "library" | "shub" | "oras"
-            | "docker-daemon" => Err(ApptainerError::new(format!(
-                "Bootstrap: {kind} is not supported; use an image of the distribution instead (Bootstrap: docker)"
-            ))),
+            "debootstrap" | "yum" | "dnf" | "zypper" | "arch" | "busybox" | "library" | "shub" | "docker-daemon" => {
+                Err(ApptainerError::new(format!(
+                    "Bootstrap: {kind} is not supported; use an image of the distribution instead (Bootstrap: docker)"
+                )))
+            }
             "" => Err(ApptainerError::new("the \"Bootstrap:\" line is empty")),
             _ => Err(ApptainerError::new(format!(
-                "unknown Bootstrap: {kind}; expected docker, docker-archive, oci, oci-archive, localimage or scratch"
+                "unknown Bootstrap: {kind}; expected docker, docker-archive, oci, oci-archive, oras, localimage or scratch"
             ))),
         }
     }

@@ -262,12 +262,15 @@ fn source(scripts: &[PathBuf], variables: &mut ShellVariables) -> Result<()> {
 
 /// Runs the scripts with the image's shell, and returns the resulting variables.
 fn by_shell(scripts: &[PathBuf], variables: &ShellVariables) -> Result<ShellVariables> {
+    // Apptainer's own shell knows bash's syntax, and continues after a missing file. Others can be taught the latter.
+    let bash = ["/bin/bash", "/usr/bin/bash"].into_iter().find(|bash| Path::new(bash).is_file());
+    let prelude = if bash.is_some() { "" } else { "alias source='command .' .='command .'\n" };
     // Redirect the scripts' output, so that it is not mixed with the program's.
     let program = format!(
-        "for apptainer_script in \"$@\"; do . \"$apptainer_script\"; done >&2; unset apptainer_script; \
+        "{prelude}for apptainer_script in \"$@\"; do . \"$apptainer_script\"; done >&2; unset apptainer_script; \
          printf '\\n%s\\n' '{ENV_OUTPUT_MARKER}'; export -p"
     );
-    let shell = Command::new("/bin/sh")
+    let shell = Command::new(bash.unwrap_or("/bin/sh"))
         .env_clear()
         .env("PATH", DEFAULT_PATH)
         .envs(variables)

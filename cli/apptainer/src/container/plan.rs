@@ -78,6 +78,7 @@ impl ContainerLaunchPlan {
 
         let mut mounts = usual(flags, &account, &image, &home);
         let without = |name: &str| flags.no_mount.iter().any(|other| other == name);
+        let mut home_in_bind = None;
         // Without the host's home directory, use an empty one, because many programs need it.
         if flags.home.is_some() || !without("home") {
             let is_shared = flags.home.is_some() || !(flags.contain || flags.no_home);
@@ -90,7 +91,12 @@ impl ContainerLaunchPlan {
             };
             // With a work directory, the home may lie in its /tmp, where the mount point must then be created.
             let optional = flags.home.is_none() && !(flags.contain && flags.workdir.is_some());
-            mounts.push(PlannedMount { source, target: home.clone(), read_only: false, optional });
+            let mount = PlannedMount { source, target: home.clone(), read_only: false, optional };
+            // A bind above the home directory would cover it. It replaces the default one, but not one from `--home`.
+            match asked.iter().any(|bind| home.starts_with(&bind.target) && home != bind.target) {
+                true => home_in_bind = flags.home.is_some().then_some(mount),
+                false => mounts.push(mount),
+            }
         }
         let apt = as_root && image.join("etc/apt").is_dir();
         if apt {
@@ -108,6 +114,7 @@ impl ContainerLaunchPlan {
         for bind in &asked {
             mounts.push(mount(bind)?);
         }
+        mounts.extend(home_in_bind);
         for directory in &flags.scratch {
             let target = Path::new("/").join(directory);
             let relative = target.strip_prefix("/").unwrap_or(&target).to_string_lossy();
@@ -118,7 +125,9 @@ impl ContainerLaunchPlan {
             mounts.push(PlannedMount { source: scratch(flags, &name)?, target, read_only: false, optional: false });
         }
         let is_shared = SYSTEM_DIRS.iter().chain(&UNMOUNTED_CWD_DIRS).any(|path| Path::new(path) == host_directory);
-        if !flags.contain && !without("cwd") && !is_shared {
+        // What the user has bound there takes precedence.
+        let is_bound = mounts.iter().any(|mount| !mount.optional && host_directory.starts_with(&mount.target));
+        if !flags.contain && !without("cwd") && !is_shared && !is_bound {
             mounts.extend(
                 on_host(&host_directory)
                     .map(|path| PlannedMount::default_mount(ContainerMountSource::Host(path), &host_directory)),

@@ -76,6 +76,12 @@ impl Client {
         self
     }
 
+    /// Adds a header to each request. Returns `None` if the value cannot be part of one.
+    pub fn with_header_value(mut self, name: &'static str, value: &str) -> Option<Self> {
+        self.headers.push((http::HeaderName::from_static(name), value.parse().ok()?));
+        Some(self)
+    }
+
     /// Returns whether an answer may be outdated because its manager could not reach a leader.
     pub fn saw_stale_response(&self) -> bool {
         self.stale.load(Ordering::Relaxed)

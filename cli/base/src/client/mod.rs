@@ -25,5 +25,5 @@ pub use error::ClientError;
 pub use host::DaemonHost;
 pub use job::TEMPORARY_ROOTS_ENV;
 pub use lines::JsonLines;
-pub use request::{DaemonRequest, UpgradedConnection, file_body, reader_body};
+pub use request::{DaemonRequest, UpgradedConnection, file_body, incoming_body, reader_body};
 pub use tls::TlsFiles;

@@ -44,6 +44,11 @@ pub fn reader_body(reader: impl AsyncRead + Send + Sync + 'static) -> RequestBod
     BodyExt::boxed(StreamBody::new(frames))
 }
 
+/// Returns a body that passes on the response of another daemon.
+pub fn incoming_body(body: Incoming) -> RequestBody {
+    body.map_err(std::io::Error::other).boxed()
+}
+
 impl<'a> DaemonRequest<'a> {
     pub(super) fn new(client: &'a Client, method: Method, path: String) -> Self {
         Self { client, method, path, query: String::new(), headers: Vec::new(), body: None }

@@ -1,11 +1,13 @@
 //! `--as-me`: runs a container with the caller's user, groups, home and working directory, so that new files belong to
 //! the caller.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use hoist_docker::dto::{config::Config, host_config::HostConfig};
 
 use super::{CallerEnvironment, SpecError};
+use crate::client::DaemonHost;
 
 /// The settings for running as the caller.
 pub struct AsMeSettings {
@@ -56,6 +58,14 @@ impl AsMeSettings {
             env: ["HOME", "USER", "LOGNAME"].into_iter().filter_map(var).collect(),
         })
     }
+}
+
+/// Returns whether a daemon is the caller's rootless one, in whose containers their groups have no ids and can only be
+/// kept. A daemon that is not running yet will be started as theirs.
+pub fn is_own_daemon(daemon: &DaemonHost) -> bool {
+    let uid = rustix::process::geteuid();
+    let DaemonHost::Unix(socket) = daemon else { return false };
+    !uid.is_root() && fs_err::metadata(socket).map_or(true, |socket| socket.uid() == uid.as_raw())
 }
 
 /// Applies the settings to a container. Other flags take precedence.

@@ -4,9 +4,13 @@ use hoist_cli_base::{
     Context,
     client::DaemonHost,
     failure::Failure,
-    spec::{CallerEnvironment, as_me::AsMeSettings},
+    spec::{
+        CallerEnvironment,
+        as_me::{AsMeSettings, is_own_daemon},
+    },
 };
 use hoist_compose::model::{Mount, MountKind, Project, Service};
+use hoist_toolbox::ids::KEEP_GROUPS;
 use serde_json::Value;
 
 const AS_ME_KEY: &str = "x-hoist-as-me";
@@ -16,10 +20,10 @@ const AS_ME_KEY: &str = "x-hoist-as-me";
 /// # Errors
 /// Returns an error if a value is not a boolean, or if the daemon may be on another machine.
 pub fn apply(cx: &Context, project: &mut Project, around: &CallerEnvironment) -> Result<(), Failure> {
-    let all = wish(project.extensions.get(AS_ME_KEY), "the project")?;
+    let all = setting(project.extensions.get(AS_ME_KEY), "the project")?;
     let mut me = None;
     for (name, service) in &mut project.services {
-        let own = wish(service.extensions.get(AS_ME_KEY), &format!("service {name}"))?;
+        let own = setting(service.extensions.get(AS_ME_KEY), &format!("service {name}"))?;
         if !own.or(all).unwrap_or(false) {
             continue;
         }
@@ -33,7 +37,12 @@ pub fn apply(cx: &Context, project: &mut Project, around: &CallerEnvironment) ->
             Some(me) => me,
             None => {
                 let here = std::path::absolute(&project.working_dir)?;
-                me.insert(AsMeSettings::for_caller(around, &here).map_err(|error| Failure::usage(error.to_string()))?)
+                let mut settings =
+                    AsMeSettings::for_caller(around, &here).map_err(|error| Failure::usage(error.to_string()))?;
+                if is_own_daemon(cx.client.host()) {
+                    settings.groups = vec![KEEP_GROUPS.to_owned()];
+                }
+                me.insert(settings)
             }
         };
         fill(service, me);
@@ -41,10 +50,10 @@ pub fn apply(cx: &Context, project: &mut Project, around: &CallerEnvironment) ->
     Ok(())
 }
 
-fn wish(value: Option<&Value>, whose: &str) -> Result<Option<bool>, Failure> {
+fn setting(value: Option<&Value>, whose: &str) -> Result<Option<bool>, Failure> {
     match value {
         None => Ok(None),
-        Some(Value::Bool(wish)) => Ok(Some(*wish)),
+        Some(Value::Bool(setting)) => Ok(Some(*setting)),
         Some(other) => Err(Failure::usage(format!("{AS_ME_KEY} of {whose} must be true or false, not {other}"))),
     }
 }

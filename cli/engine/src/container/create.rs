@@ -14,30 +14,34 @@ use hoist_cli_base::{
     spec::{self, CallerEnvironment},
 };
 use hoist_docker::dto::container::ContainerCreateResponse;
+use hoist_toolbox::ids::KEEP_GROUPS;
 
 use crate::{
     container::{hints, in_job},
     image::{self, pull},
 };
 
-/// Refuses flags that refer to this machine's users and directories if the daemon may be on another one.
-pub fn here_only(cx: &Context, flags: &CreateFlags) -> Result<(), Failure> {
+/// Returns the container that the flags describe, adapted to this daemon.
+pub async fn request(cx: &Context, flags: &CreateFlags) -> Result<Config, Failure> {
     if flags.process.as_me && !matches!(cx.client.host(), DaemonHost::Unix(_)) {
         let host = cx.client.host();
         return Err(Failure::usage(format!(
             "--as-me requires a daemon on this machine, but {host} may be on another one"
         )));
     }
-    Ok(())
+    let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
+    if flags.process.as_me && spec::as_me::is_own_daemon(cx.client.host()) {
+        config.host_config.group_add = Some([flags.process.group_add.as_slice(), &[KEEP_GROUPS.to_owned()]].concat());
+    }
+    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
+    Ok(config)
 }
 
 /// Creates a container and prints its id.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     let flags = &args.create;
-    here_only(cx, flags)?;
-    let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
-    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
+    let mut config = request(cx, flags).await?;
     let mut cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let platform = flags.lifecycle.platform.as_deref();
     let mode = if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto };

@@ -1,16 +1,13 @@
 //! Containers that an ordinary user runs in a job of a batch system, as in `srun hoist run IMAGE`.
 
-use futures_util::TryStreamExt;
 use hoist_args::create::PullMode;
 use hoist_cli_base::{
     Context,
-    client::{Autostart, Client, DaemonHost, path_segment, reader_body},
+    client::{Autostart, Client, DaemonHost, incoming_body, path_segment},
     failure::Failure,
     spec::CallerEnvironment,
 };
 use hoist_docker::dto::{config::Config, host_config::DeviceRequest, image::ProgressMessage};
-use http_body_util::BodyExt;
-use tokio_util::io::StreamReader;
 
 /// Prefixes of the variables that describe a job and its task.
 const JOB_ENV_PREFIXES: [&str; 6] = ["SLURM_", "SLURMD_", "PBS_", "LSB_", "FLUX_JOB_", "FLUX_TASK_"];
@@ -100,8 +97,9 @@ async fn borrow(cx: &Context, own: &Autostart, image: &str) -> Result<(), Failur
 
 async fn copy(from: &Client, to: &Client, image: &str) -> Result<(), Failure> {
     let archive = from.get("/images/get").query("names", image).send().await?.into_body();
-    let archive = reader_body(StreamReader::new(archive.into_data_stream().map_err(std::io::Error::other)));
-    let mut lines = to.post("/images/load").flag("quiet", true).stream(archive, "application/x-tar").lines().await?;
+
+    let mut lines =
+        to.post("/images/load").flag("quiet", true).stream(incoming_body(archive), "application/x-tar").lines().await?;
     while let Some(message) = lines.next::<ProgressMessage>().await? {
         if let Some(error) = message.error_detail.map(|detail| detail.message).or(message.error) {
             return Err(Failure::new(error));

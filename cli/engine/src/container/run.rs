@@ -15,7 +15,7 @@ use hoist_proto::spec::PullPolicy;
 use serde::Serialize;
 
 use crate::container::{
-    create::{CidFile, here_only},
+    create::{self, CidFile},
     hints, in_job,
 };
 
@@ -23,9 +23,7 @@ use crate::container::{
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: RunArgs) -> CommandResult {
     let flags = &args.create;
-    here_only(cx, flags)?;
-    let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
-    in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
+    let mut config = create::request(cx, flags).await?;
     let detach_keys = DetachKeys::parse(args.detach_keys.as_deref())?;
     if args.detach {
         if !flags.process.attach.is_empty() {

@@ -5,11 +5,11 @@ use std::path::{Component, Path, PathBuf};
 
 use hoist_proto::{
     signal::Signal,
-    spec::{ContainerSpec, FileContent, FileMount, JobBatch, Mount, MountKind},
+    spec::{ContainerSpec, FileContent, FileMount, JobBatch, Mount, MountKind, RunAs},
 };
 use hoist_toolbox::SYSTEM_DIRS;
 
-use super::{exported, sbatch::SbatchOptions, script::JobScript};
+use super::{exported, sbatch::SbatchOptions, script::JobScript, shell};
 use crate::{args::job::SubmitFlags, failure::Failure, spec::CallerEnvironment};
 
 /// The directory that contains the scripts in their containers.
@@ -27,6 +27,10 @@ pub struct PreparedScript {
     env: Vec<String>,
     /// Whether the script was written for Slurm, which gives programs 30 seconds to exit.
     pub is_for_slurm: bool,
+    /// Whether the script lists its nodes, so that it needs each of them.
+    pub separate_nodes: bool,
+    /// The variables of the shell that the script does not get, because they are too large.
+    pub left_out: Vec<String>,
 }
 
 /// The environment from which a script is submitted.
@@ -36,6 +40,10 @@ pub struct SubmitContext<'a> {
     pub is_local: bool,
     /// Whether there is an output file even if none was requested, as with `sbatch`.
     pub always_writes: bool,
+    /// Whether the script runs on the node's own files.
+    pub on_node: bool,
+    /// Whether the job already has this command's directories at the same paths, so that none are mounted.
+    pub has_same_files: bool,
 }
 
 /// Prepares a script: returns the additions to its job, and the command that runs it.
@@ -52,7 +60,7 @@ pub fn prepare(
     let here = place.around.absolute(Path::new("."));
     let chdir = slurm.chdir.as_ref().map(|dir| place.around.absolute(Path::new(dir)));
     let mut mounts = Vec::new();
-    let mut command = vec![JobBatch::HELPER_PATHS[0].to_owned()];
+    let mut command = vec![format!("{}/{}", JobBatch::HELPER_DIR, JobBatch::HELPER_NAMES[0])];
     let mut base = here.clone();
     if let Some(dir) = &chdir {
         // The directory may be on this machine or in the image.
@@ -62,7 +70,7 @@ pub fn prepare(
             add_host_mount(&mut mounts, dir);
         }
     }
-    if slurm.is_any && place.is_local {
+    if (slurm.is_any || place.on_node) && place.is_local {
         add_host_mount(&mut mounts, &here);
         if flags.process.workdir.is_none() {
             command.extend(["--begin-in".to_owned(), here.display().to_string()]);
@@ -73,7 +81,7 @@ pub fn prepare(
     for (flag, pattern) in [("--output", output), ("--error", slurm.error.clone()), ("--input", slurm.input.clone())] {
         let Some(pattern) = pattern else { continue };
         let path = base.join(&pattern);
-        if path != Path::new("/dev/null") {
+        if path != Path::new("/dev/null") && !place.has_same_files {
             let dir = directory(&path);
             add_host_mount(&mut mounts, &dir);
             if !mounts.iter().any(|shown| dir.starts_with(shown)) {
@@ -99,7 +107,7 @@ pub fn prepare(
             command.push("--warn-script".to_owned());
         }
     }
-    let target = format!("{SCRIPT_SPOOL_DIR}/{name}");
+    let target = format!("{}/{name}", if place.on_node { JobBatch::NODE_SCRIPT_DIR } else { SCRIPT_SPOOL_DIR });
     command.extend(["--".to_owned(), target.clone()]);
     command.extend(arguments);
     let mut env = variables(&slurm, place, &here);
@@ -107,6 +115,7 @@ pub fn prepare(
         // `srun` checks that a step does not request a different container than the job's.
         env.push(format!("HOIST_JOB_IMAGE={}", flags.job.image.as_deref().unwrap_or_default()));
         env.push(format!("HOIST_JOB_MOUNTS={}", slurm.mounts.join(",")));
+        env.extend(shell::variables(slurm.propagate.as_deref(), &flags.resources.ulimit));
     }
     if slurm.mounts_home
         && let Some(home) = place.around.var("HOME")
@@ -114,19 +123,34 @@ pub fn prepare(
         add_host_mount(&mut mounts, Path::new(&home));
         env.push(format!("HOME={home}"));
     }
-    let job = JobBatch { tasks: if slurm.is_any { slurm.all_tasks() } else { 0 }, array: None, once: slurm.once };
+    if place.has_same_files {
+        mounts.clear();
+    }
+    let tasks = if slurm.is_any { slurm.all_tasks() } else { 0 };
+    let submitter = (slurm.is_any || place.on_node).then(|| submitter(&slurm, place));
+    let job = JobBatch { tasks, array: None, once: slurm.once, submitter };
     let content = FileContent::Inline(text);
     let mut files = vec![FileMount { source: name, target, mode: Some(0o755), content, ..FileMount::default() }];
-    if slurm.is_any && !slurm.exports_listed {
+    let exports_all = slurm.is_any && !slurm.exports_listed;
+    let exported =
+        if exports_all { exported::shell_variables(place.around, place.on_node) } else { Default::default() };
+    if exports_all || place.on_node {
         files.push(FileMount {
             source: "variables".to_owned(),
-            target: JobBatch::VARIABLES_FILE.to_owned(),
+            target: if place.on_node { JobBatch::NODE_VARIABLES_FILE } else { JobBatch::VARIABLES_FILE }.to_owned(),
             mode: Some(0o644),
-            content: FileContent::Inline(exported::shell_variables(place.around)),
+            content: FileContent::Inline(exported.text),
             ..FileMount::default()
         });
     }
-    Ok((PreparedScript { job, files, mounts, env, is_for_slurm: slurm.is_any }, command))
+    let (is_for_slurm, separate_nodes) = (slurm.is_any, slurm.listed_nodes.is_some());
+    Ok((PreparedScript { job, files, mounts, env, is_for_slurm, separate_nodes, left_out: exported.left_out }, command))
+}
+
+fn submitter(slurm: &SbatchOptions, place: &SubmitContext<'_>) -> RunAs {
+    let person = place.around.caller();
+    let home = place.around.var("HOME").filter(|home| home.starts_with('/') && place.is_local && !slurm.without_home);
+    RunAs { uid: person.uid, gid: person.gid, groups: person.groups, home, ..RunAs::default() }
 }
 
 fn variables(slurm: &SbatchOptions, place: &SubmitContext<'_>, here: &Path) -> Vec<String> {

@@ -1,10 +1,11 @@
 //! Combines the flags of a job: those of its script or of its service in a compose file, and those from the command
 //! line, which take precedence.
 
-use hoist_proto::spec::{ContainerSpec, JobRequest, QueueSpec};
+use hoist_proto::spec::{ContainerSpec, JobBatch, JobRequest, QueueSpec};
 
 use super::{
     batch::{self, PreparedScript, SubmitContext},
+    job_token, own_image,
     request::request,
     script::{self, JobScript},
     service,
@@ -33,11 +34,11 @@ pub struct ResolvedJobFlags {
 ///
 /// # Errors
 /// Returns an error if a script or service cannot be read, or if a flag sets something that the queue controls.
-pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags, Failure> {
+pub async fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags, Failure> {
     let resolved = if let Some(path) = typed.job.script.clone() {
         let script = script::read(&path.display().to_string(), fs_err::read(&path)?, &[])?;
         let arguments = std::mem::take(&mut typed.words);
-        resolve_script(cx, script, typed, arguments, false)?
+        resolve_script(cx, script, typed, arguments, false).await?
     } else if let Some(service) = typed.job.service.clone() {
         if typed.job.image.is_some() {
             return Err(Failure::usage("--image can only be used with --script: a service has its own image"));
@@ -63,7 +64,7 @@ pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags,
 ///
 /// # Errors
 /// Returns an error if no image is specified, or if an output file cannot be written.
-pub fn resolve_script(
+pub async fn resolve_script(
     cx: &Context,
     mut script: JobScript,
     typed: SubmitFlags,
@@ -82,25 +83,46 @@ pub fn resolve_script(
         script.slurm.tasks = flags.job.tasks.or(script.slurm.tasks);
         flags.job.tasks = Some(script.slurm.containers());
     }
-    let image = flags.job.image.clone().or_else(|| std::env::var("HOIST_IMAGE").ok().filter(|image| !image.is_empty()));
-    let image = image.ok_or_else(|| {
-        Failure::usage(format!("no image for {name}"))
-            .hint("add #HOIST --image IMAGE or #SBATCH --container-image=IMAGE to the script, or set HOIST_IMAGE")
-    })?;
+    let of_shell = std::env::var("HOIST_IMAGE").ok().filter(|image| !image.is_empty());
+    // Inside a job, the variable has the job's own image.
+    let has_job_files = job_token().is_some() && of_shell.as_deref() != Some(JobBatch::NODE_FILES_IMAGE);
+    let image = match flags.job.image.clone().or(of_shell) {
+        Some(image) => image,
+        None => default_image(cx, flags.job.partition.as_ref().or(script.slurm.partition.as_ref()), &name).await?,
+    };
     if flags.lifecycle.name.is_none() {
         let stem = name.rsplit_once('.').map_or(name.as_str(), |(stem, _)| stem);
         flags.lifecycle.name = Some(if is_sbatch || stem.is_empty() { name.clone() } else { stem.to_owned() });
     }
+    let on_node = image == JobBatch::NODE_FILES_IMAGE;
     let place = SubmitContext {
         around: &CallerEnvironment::from_process(),
         is_local: matches!(cx.client.host(), DaemonHost::Unix(_)),
         always_writes: is_sbatch,
+        on_node,
+        has_same_files: on_node || has_job_files,
     };
     let of_slurm = script.slurm.partition.clone();
     flags.job.image = Some(image.clone());
     let (batch, command) = batch::prepare(script, &mut flags, arguments, &place)?;
+    if !batch.left_out.is_empty() {
+        cx.printer.warn(format!("{name}: the environment is too large; leaving out {}", batch.left_out.join(", ")));
+    }
     flags.words = [vec![image], command].concat();
     Ok(ResolvedJobFlags { flags, batch: Some(batch), of_slurm, of_service: None })
+}
+
+/// Returns the image that a partition has for scripts that name none.
+async fn default_image(cx: &Context, partition: Option<&String>, script: &str) -> Result<String, Failure> {
+    let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
+    // The queue reports an unknown partition, and lists the others.
+    let partition = rules.partition(partition.map(String::as_str)).or(rules.partition(None));
+    let on_node = partition.filter(|partition| partition.node_files).map(|_| JobBatch::NODE_FILES_IMAGE.to_owned());
+    partition.and_then(|partition| partition.image.clone()).or(on_node).ok_or_else(|| {
+        Failure::usage(format!("no image for {script}"))
+            .hint("add #HOIST --image IMAGE or #SBATCH --container-image=IMAGE to the script, or set HOIST_IMAGE")
+            .hint("an admin can give the partition a default with image or node_files in hoist queue rules")
+    })
 }
 
 impl ResolvedJobFlags {
@@ -117,7 +139,21 @@ impl ResolvedJobFlags {
                 self.flags.job.partition = Some(partition);
             }
         }
-        request(&self.flags, self.of_service, self.batch)
+        if let Some(image) = self.flags.words.first_mut().filter(|_| self.of_service.is_none())
+            && let Some(name) = own_image::send(cx, image).await?
+        {
+            *image = name;
+        }
+        let mut request = request(&self.flags, self.of_service, self.batch)?;
+        let container = &mut request.spec.container;
+        if container.env.iter().any(|variable| variable.starts_with("NVIDIA_VISIBLE_DEVICES=")) {
+            cx.printer.warn("ignoring NVIDIA_VISIBLE_DEVICES: a job only has the GPUs that it requests with --gpus");
+        }
+        if request.spec.batch.is_some() {
+            // The default for the jobs that the script submits.
+            container.env.insert(0, format!("HOIST_IMAGE={}", container.image));
+        }
+        Ok(request)
     }
 }
 

@@ -11,18 +11,21 @@ mod follow;
 mod forward;
 mod ls;
 mod options;
+mod own_image;
 mod pyxis;
 mod queue;
 mod request;
 mod sbatch;
 mod script;
 mod service;
+mod shell;
 mod show;
 pub mod slurm;
 mod start_time;
 mod steps;
 mod submit;
 mod usage;
+mod values;
 
 use hoist_proto::spec::Job;
 
@@ -32,6 +35,11 @@ pub use usage::usage;
 use hoist_docker::JOB_CONTAINER_HEADER;
 
 use crate::{CommandResult, Context, args::job::JobCommand, client::path_segment, failure::Failure};
+
+/// Returns the token of the job in which this command runs, if it does.
+fn job_token() -> Option<String> {
+    std::env::var("HOIST_JOB_TOKEN").ok()
+}
 
 /// Returns a job's path in the API.
 fn path(name: &str) -> String {

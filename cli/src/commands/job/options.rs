@@ -38,12 +38,12 @@ const fn known(letter: &'static str, name: &'static str, takes: OptionArity, doe
     SlurmOption { letter, name, takes, does }
 }
 
+use crate::spec::CallerEnvironment;
 use OptionArity::{Maybe, Value};
 use OptionHandling::{Advice, Flag, Refused, Special, Switch};
 
 const SLURM_OPTIONS: &[SlurmOption] = &[
     known("A", "account", Value, Flag("--project")),
-    known("a", "array", Value, Flag("--array")),
     known("b", "begin", Value, Flag("--begin")),
     known("J", "job-name", Value, Flag("--name")),
     known("", "deadline", Value, Flag("--deadline")),
@@ -100,6 +100,13 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "container-mount-home", OptionArity::Nothing, Special),
     known("l", "label", OptionArity::Nothing, Special),
     known("K", "kill-on-bad-exit", Maybe, Special),
+    known("a", "array", Value, Special),
+    known("", "mpi", Value, Special),
+    known("", "no-container-mount-home", OptionArity::Nothing, Special),
+    known("", "ntasks-per-gpu", Value, Special),
+    known("", "propagate", Maybe, Special),
+    known("", "tasks-per-node", Value, Special),
+    known("", "test-only", OptionArity::Nothing, Special),
     // Options that request the default behaviour.
     known("", "get-user-env", Maybe, OptionHandling::Nothing),
     known("", "ignore-pbs", OptionArity::Nothing, OptionHandling::Nothing),
@@ -108,7 +115,6 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "container-writable", OptionArity::Nothing, OptionHandling::Nothing),
     known("", "container-remap-root", OptionArity::Nothing, OptionHandling::Nothing),
     known("", "container-entrypoint", OptionArity::Nothing, OptionHandling::Nothing),
-    known("", "no-container-mount-home", OptionArity::Nothing, OptionHandling::Nothing),
     // Options that are hints for Slurm's scheduler, or purely informational.
     known("", "acctg-freq", Value, Advice),
     known("", "comment", Value, Advice),
@@ -129,7 +135,6 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "mail-user", Value, Advice),
     known("", "mcs-label", Value, Advice),
     known("", "mem-bind", Value, Advice),
-    known("", "mpi", Value, Advice),
     known("", "network", Value, Advice),
     known("k", "no-kill", Maybe, Advice),
     known("", "ntasks-per-core", Value, Advice),
@@ -141,7 +146,6 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "power", Value, Advice),
     known("", "prefer", Value, Advice),
     known("", "profile", Value, Advice),
-    known("", "propagate", Maybe, Advice),
     known("q", "qos", Value, Advice),
     known("", "reboot", OptionArity::Nothing, Advice),
     known("", "reservation", Value, Advice),
@@ -179,18 +183,63 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "gpus-per-socket", Value, Refused("use --gpus-per-node")),
     known("L", "licenses", Value, Refused("the queue does not track licenses")),
     known("F", "nodefile", Value, Refused("use --nodelist")),
-    known("", "ntasks-per-gpu", Value, Refused("use --ntasks and --gpus-per-node")),
-    known(
-        "",
-        "test-only",
-        OptionArity::Nothing,
-        Refused("submit the job with --hold, then check its status with hoist queue"),
-    ),
     known("", "tres-per-task", Value, Refused("use --cpus-per-task and --gpus-per-task")),
     known("", "uid", Value, Refused("use #HOIST --for USER")),
 ];
 
-/// Finds an option by its long name or its letter.
+/// Finds an option by its letter, its long name, or a beginning that only its name has.
 pub fn find(name: &str) -> Option<&'static SlurmOption> {
-    SLURM_OPTIONS.iter().find(|known| if name.len() == 1 { known.letter == name } else { known.name == name })
+    if name.len() == 1 {
+        return SLURM_OPTIONS.iter().find(|known| known.letter == name);
+    }
+    by_long_name(SLURM_OPTIONS, name, |known| known.name)
+}
+
+/// Finds an option as `getopt_long` does: by its whole name, or by a beginning that is not ambiguous.
+pub fn by_long_name<'a, T>(options: &'a [T], name: &str, name_of: fn(&T) -> &str) -> Option<&'a T> {
+    let mut similar = options.iter().filter(|option| name_of(option).starts_with(name));
+    let only = similar.next().filter(|_| similar.next().is_none());
+    options.iter().find(|option| name_of(option) == name).or(only)
+}
+
+/// The variables that set options, without the command's prefix.
+const INPUT_VARIABLES: [(&str, &str); 29] = [
+    ("ACCOUNT", "account"),
+    ("ARRAY_INX", "array"),
+    ("CONSTRAINT", "constraint"),
+    ("CPUS_PER_GPU", "cpus-per-gpu"),
+    ("ERROR", "error"),
+    ("EXCLUSIVE", "exclusive"),
+    ("EXPORT", "export"),
+    ("GPUS", "gpus"),
+    ("GPUS_PER_NODE", "gpus-per-node"),
+    ("GPUS_PER_TASK", "gpus-per-task"),
+    ("GRES", "gres"),
+    ("INPUT", "input"),
+    ("JOB_NAME", "job-name"),
+    ("MEM_PER_CPU", "mem-per-cpu"),
+    ("MEM_PER_GPU", "mem-per-gpu"),
+    ("MEM_PER_NODE", "mem"),
+    ("NO_REQUEUE", "no-requeue"),
+    ("OPEN_MODE", "open-mode"),
+    ("OUTPUT", "output"),
+    ("PARTITION", "partition"),
+    ("QOS", "qos"),
+    ("REQUEUE", "requeue"),
+    ("RESERVATION", "reservation"),
+    ("SIGNAL", "signal"),
+    ("TIMELIMIT", "time"),
+    ("WAIT", "wait"),
+    ("CLUSTERS", "clusters"),
+    ("DISTRIBUTION", "distribution"),
+    ("WCKEY", "wckey"),
+];
+
+/// Returns the options that variables such as `SBATCH_ACCOUNT` set.
+pub fn from_variables(prefix: &str, around: &CallerEnvironment) -> Vec<String> {
+    let option = |(variable, name): &(&str, &str)| {
+        let value = around.var(&format!("{prefix}_{variable}")).filter(|value| !value.is_empty())?;
+        Some(if find(name)?.takes == Value { format!("--{name}={value}") } else { format!("--{name}") })
+    };
+    INPUT_VARIABLES.iter().filter_map(option).collect()
 }

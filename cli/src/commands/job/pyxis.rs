@@ -1,15 +1,11 @@
 //! Converts the pyxis options that Slurm scripts use to specify their container.
 
-/// Converts an image's name from the format `REGISTRY#IMAGE:TAG`. Files of enroot are not supported.
-///
-/// # Errors
-/// Returns an error if the image is an enroot file.
-pub fn image(text: &str) -> Result<String, String> {
-    if text.starts_with(['/', '.']) || text.ends_with(".sqsh") {
-        return Err(format!("--container-image={text} is not supported: enroot files cannot be used; name an image"));
+/// Converts an image's name from the format `REGISTRY#IMAGE:TAG`. The path of a file stays as it is.
+pub fn image(text: &str) -> String {
+    if text.starts_with(['/', '.']) {
+        return text.to_owned();
     }
-    let text = text.strip_prefix("docker://").unwrap_or(text);
-    Ok(text.replacen('#', "/", 1))
+    text.strip_prefix("docker://").unwrap_or(text).replacen('#', "/", 1)
 }
 
 /// Converts `SRC`, `SRC:DST` or `SRC:DST:ro+rbind` to a value of `--mount`. The source must exist, unless a flag says
@@ -42,8 +38,8 @@ mod tests {
 
     #[test]
     fn images_and_mounts_are_converted() {
-        assert_eq!(image("nvcr.io#nvidia/x:1").unwrap(), "nvcr.io/nvidia/x:1");
-        assert!(image("./x.sqsh").is_err());
+        assert_eq!(image("nvcr.io#nvidia/x:1"), "nvcr.io/nvidia/x:1");
+        assert_eq!(image("./x#1.sqsh"), "./x#1.sqsh");
         assert_eq!(mount("/a").unwrap(), "type=bind,\"src=/a\",\"dst=/a\"");
         assert_eq!(mount("/b:/c:ro+rbind").unwrap(), "type=bind,\"src=/b\",\"dst=/c\",readonly");
         assert!(mount("/b:/c:x-create=dir").unwrap().ends_with(",bind-create-src"));

@@ -34,6 +34,9 @@ pub async fn queue(cx: &Context, args: QueueArgs) -> CommandResult {
             let text = hoist_toolbox::text_file::read(&path)?;
             let rules = read(&text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
             cx.client.put("/hoist/v1/queue").json(&rules)?.done().await?;
+            if rules.unprivileged && rules.max_priority.is_none() && rules.partitions.iter().any(|one| one.preempt) {
+                cx.printer.warn("with preempt and without max_priority, every user can stop the jobs of others; set max_priority: 0");
+            }
             Ok(Exit::OK)
         }
         None => list(cx, args.format.format.as_deref()).await,

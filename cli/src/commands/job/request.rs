@@ -12,7 +12,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::json;
 
-use super::{batch::PreparedScript, depend, sbatch, service, start_time::parse_time_flag};
+use super::{batch::PreparedScript, depend, service, start_time::parse_time_flag, values};
 use crate::{
     args::job::SubmitFlags,
     failure::Failure,
@@ -35,9 +35,10 @@ pub fn request(
     };
     let each = take_resources(&mut container.resources)?;
     let is_for_slurm = batch.as_ref().is_some_and(|batch| batch.is_for_slurm);
+    let separate_nodes = batch.as_ref().is_some_and(|batch| batch.separate_nodes);
     let batch = batch.map(|batch| batch.add_to(&mut container));
     let mut spec = job_spec(flags, container, each)?;
-    spec.batch = batch;
+    (spec.batch, spec.separate_nodes) = (batch, separate_nodes);
     if is_for_slurm {
         spec.grace = spec.grace.or(Some(SLURM_KILL_WAIT));
     }
@@ -113,6 +114,7 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         tasks: job.tasks.unwrap_or(1),
         each,
         layout,
+        separate_nodes: false,
         constraints: job.constraints.clone(),
         time_limit: time_limit(job.time.as_deref())?,
         warning: job.signal.as_deref().map(warning).transpose()?,
@@ -136,7 +138,7 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
 pub fn time_limit(text: Option<&str>) -> Result<Option<Duration>, Failure> {
     let Some(text) = text else { return Ok(None) };
     if (text.contains(['-', ':']) || text.chars().all(|c| c.is_ascii_alphabetic()))
-        && let Some(time) = sbatch::time(text)
+        && let Some(time) = values::time(text)
     {
         return Ok(Some(time));
     }

@@ -1,11 +1,10 @@
 //! Converts Slurm's options, from `#SBATCH` lines and from the command lines of `sbatch` and `srun`, to flags of a job.
 
-use std::time::Duration;
-
 use super::{
     depend,
     options::{OptionArity, OptionHandling, find},
     pyxis,
+    values::{gpu_number, gpus, gpus_of, hosts, megabytes, time},
 };
 
 /// Flags that can be repeated.
@@ -30,6 +29,11 @@ pub struct SbatchOptions {
     /// GPUs for the whole job, and for each task.
     gpus: Option<String>,
     pub gpus_per_task: Option<String>,
+    /// The number of GPUs on each node that `--gres` or `--gpus-per-node` requests.
+    gpus_per_node: u32,
+    tasks_per_gpu: Option<u32>,
+    /// The number of nodes in `--nodelist`, if there are several.
+    pub listed_nodes: Option<u32>,
     pub output: Option<String>,
     pub error: Option<String>,
     pub input: Option<String>,
@@ -40,12 +44,18 @@ pub struct SbatchOptions {
     pub warns_script: bool,
     pub once: bool,
     pub mounts_home: bool,
+    /// Whether the home directory is left out even for a job that runs as its owner.
+    pub without_home: bool,
+    /// The limits of the shell that the job inherits; `None` means all.
+    pub propagate: Option<String>,
     /// The values of `--container-mounts`, one for each mount.
     pub mounts: Vec<String>,
     /// Whether the script gets only the variables that are listed, and no others of the submitting shell.
     pub exports_listed: bool,
     /// Options for `sbatch` itself.
     pub wait: bool,
+    pub test_only: bool,
+    pub lists_mpi: bool,
     pub parsable: bool,
     pub quiet: bool,
     pub wrap: Option<String>,
@@ -112,7 +122,14 @@ impl SbatchOptions {
         let count = || value.parse::<u32>().ok().filter(|n| *n > 0).ok_or_else(|| wrong("a number above zero"));
         match name {
             "ntasks" => self.tasks = Some(count()?),
-            "ntasks-per-node" => self.per_node = Some(count()?),
+            "ntasks-per-node" | "tasks-per-node" => self.per_node = Some(count()?),
+            "ntasks-per-gpu" => self.tasks_per_gpu = Some(count()?),
+            "array" => self.flags.push(format!("--array={}", value.replace(['[', ']'], ""))),
+            "propagate" => self.propagate = Some(value.to_uppercase()).filter(|list| !list.is_empty()),
+            "mpi" if value == "list" => self.lists_mpi = true,
+            "mpi" => self.flags.push(format!("--env=SLURM_MPI_TYPE={value}")),
+            "test-only" => self.test_only = true,
+            "no-container-mount-home" => self.without_home = true,
             "cpus-per-task" | "mincpus" => self.cpus = Some(count()?),
             "cpus-per-gpu" => self.cpus_per_gpu = Some(count()?),
             "nodes" => {
@@ -167,23 +184,24 @@ impl SbatchOptions {
                 let hosts = hosts(value).ok_or_else(|| wrong("names such as gpu[01-04]"))?;
                 self.flags.extend(hosts.iter().map(|host| format!("--constraint=node.hostname!={host}")));
             }
-            "nodelist" => match hosts(value).ok_or_else(|| wrong("a name"))?.as_slice() {
-                [host] => self.flags.push(format!("--constraint=node.hostname=={host}")),
-                _ => {
-                    return Err(format!(
-                        "--nodelist={value} is not supported: only a single node can be given; to rule out nodes, use \
-                        --exclude"
-                    ));
-                }
-            },
+            "nodelist" => {
+                let hosts =
+                    hosts(value).filter(|hosts| !hosts.is_empty()).ok_or_else(|| wrong("names such as gpu[01-04]"))?;
+                self.listed_nodes = u32::try_from(hosts.len()).ok().filter(|count| *count > 1);
+                self.require_any(hosts.iter().map(|host| format!("node.hostname=={host}")));
+            }
             "constraint" => {
-                for feature in value.split(['&', ',']).map(str::trim).filter(|feature| !feature.is_empty()) {
-                    if !feature.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c)) {
+                let has_both = value.contains('|') && value.contains(['&', ',']);
+                for features in value.split(['&', ',']).map(str::trim).filter(|features| !features.is_empty()) {
+                    let is_name = |name: &str| {
+                        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+                    };
+                    if has_both || !features.split('|').all(is_name) {
                         return Err(format!(
-                            "--constraint={value} is not supported: expected features that the node must have, such as a&b"
+                            "--constraint={value} is not supported: expected features such as a&b or a|b"
                         ));
                     }
-                    self.flags.push(format!("--constraint=node.labels.{feature}==true"));
+                    self.require_any(features.split('|').map(|feature| format!("node.labels.{feature}==true")));
                 }
             }
             "export" => {
@@ -210,7 +228,7 @@ impl SbatchOptions {
             "jobid" => self.job = Some(value.to_owned()),
             "label" => self.of_steps.push("--label".to_owned()),
             "kill-on-bad-exit" => self.of_steps.push(format!("--kill-on-bad-exit={}", u8::from(value != "0"))),
-            "container-image" => self.flags.push(format!("--image={}", pyxis::image(value)?)),
+            "container-image" => self.flags.push(format!("--image={}", pyxis::image(value))),
             "container-mounts" => {
                 for mount in value.split(',').filter(|mount| !mount.is_empty()) {
                     self.flags.push(format!("--mount={}", pyxis::mount(mount)?));
@@ -222,6 +240,11 @@ impl SbatchOptions {
             other => return Err(format!("--{other} is not supported")),
         }
         Ok(())
+    }
+
+    /// Adds a constraint that a node meets by meeting one of these.
+    fn require_any(&mut self, alternatives: impl Iterator<Item = String>) {
+        self.flags.push(format!("--constraint={}", alternatives.collect::<Vec<_>>().join("||")));
     }
 
     /// Sets the variables that are listed. They take precedence over the image's.
@@ -256,6 +279,7 @@ impl SbatchOptions {
     fn gpu_flag(&mut self, value: &str) -> Result<(), String> {
         if value != "0" {
             self.flags.push(format!("--gpus={}", gpus(value, 1)?));
+            self.gpus_per_node = gpu_number(value)?;
         }
         Ok(())
     }
@@ -267,7 +291,7 @@ impl SbatchOptions {
             (Some(tasks), Some(each)) => tasks.div_ceil(each),
             _ => 1,
         };
-        let nodes = self.nodes.unwrap_or_else(by_tasks);
+        let nodes = self.nodes.or(self.listed_nodes).unwrap_or_else(by_tasks);
         self.tasks.map_or(nodes, |tasks| nodes.min(tasks))
     }
 
@@ -282,6 +306,16 @@ impl SbatchOptions {
     /// # Errors
     /// Returns an error if the counts are inconsistent.
     pub fn finish(&mut self) -> Result<(), String> {
+        if let Some(each) = self.tasks_per_gpu {
+            let all =
+                self.gpus.as_deref().map_or(Ok(self.gpus_per_node.saturating_mul(self.containers())), gpu_number)?;
+            match self.tasks {
+                None if all == 0 => return Err("--ntasks-per-gpu needs --ntasks or a number of GPUs".into()),
+                None => self.tasks = Some(all.saturating_mul(each)),
+                Some(tasks) if all == 0 => self.gpus = Some(tasks.div_ceil(each).to_string()),
+                Some(_) => {}
+            }
+        }
         let containers = self.containers();
         let each = self.all_tasks().div_ceil(containers);
         let (count, kind) = match (&self.gpus, &self.gpus_per_task) {
@@ -289,11 +323,11 @@ impl SbatchOptions {
             (None, Some(one)) => (Some(one.clone()), "gpus-per-task"),
             (None, None) => (None, ""),
         };
-        let mut gpu_count = 0;
+        let mut gpu_count = self.gpus_per_node;
         if let Some(text) = count.filter(|text| text != "0") {
             let one = gpu_number(&text)?;
             gpu_count = if kind == "gpus" { one } else { one.saturating_mul(each) };
-            if kind == "gpus" && gpu_count % containers != 0 {
+            if kind == "gpus" && !gpu_count.is_multiple_of(containers) {
                 return Err(format!("--gpus={text} cannot be divided among {containers} nodes"));
             }
             let factor = if kind == "gpus" { 1 } else { each };
@@ -356,95 +390,6 @@ fn split(word: &str) -> (String, Option<String>) {
     (letter, Some(rest).filter(|rest| !rest.is_empty()))
 }
 
-/// Returns the number of GPUs in `2`, `h100` or `h100:2`.
-fn gpu_number(text: &str) -> Result<u32, String> {
-    let count = text.rsplit(':').next().unwrap_or(text);
-    match count.parse() {
-        Ok(count) => Ok(count),
-        Err(_) if !text.contains(':') && !text.is_empty() => Ok(1),
-        Err(_) => Err(format!("invalid number of GPUs {text:?}: expected 2 or h100:2")),
-    }
-}
-
-fn gpus(text: &str, factor: u32) -> Result<String, String> {
-    gpus_of(text, gpu_number(text)?.saturating_mul(factor))
-}
-
-/// Returns the value of `--gpus` for `count` GPUs of the model in `text`.
-fn gpus_of(text: &str, count: u32) -> Result<String, String> {
-    let model = text.split(':').next().filter(|model| model.parse::<u32>().is_err());
-    let Some(model) = model else { return Ok(count.to_string()) };
-    if model.is_empty() || !model.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c)) {
-        return Err(format!("invalid GPU model {text:?}: expected 2 or h100:2"));
-    }
-    Ok(format!("\"count={count}\",\"options=model={model}\""))
-}
-
-/// Parses a size and returns it in bytes. Without a unit it is in megabytes.
-fn megabytes(text: &str) -> Option<u64> {
-    let upper = text.to_uppercase();
-    let upper = upper.strip_suffix("IB").or(upper.strip_suffix('B')).unwrap_or(&upper);
-    let number = upper.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match &upper[number.len()..] {
-        "K" => 10,
-        "" | "M" => 20,
-        "G" => 30,
-        "T" => 40,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
-}
-
-/// Returns the names in a list such as `gpu[01-03,7],login`.
-pub fn hosts(list: &str) -> Option<Vec<String>> {
-    let mut found = Vec::new();
-    let mut rest = list.trim();
-    while !rest.is_empty() {
-        let end = rest.find([',', '[']).unwrap_or(rest.len());
-        let name = &rest[..end];
-        if !rest[end..].starts_with('[') {
-            found.extend(Some(name.to_owned()).filter(|name| !name.is_empty()));
-            rest = rest[end..].trim_start_matches(',');
-            continue;
-        }
-        let (ranges, after) = rest[end + 1..].split_once(']')?;
-        let (tail, next) = after.split_once(',').unwrap_or((after, ""));
-        for range in ranges.split(',') {
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let width = first.len();
-            let (first, last): (u32, u32) = (first.parse().ok()?, last.parse().ok()?);
-            if last < first || last - first > 10_000 || tail.contains('[') {
-                return None;
-            }
-            found.extend((first..=last).map(|number| format!("{name}{number:0>width$}{tail}")));
-        }
-        rest = next;
-    }
-    Some(found)
-}
-
-/// Parses a time in Slurm's format: `90` minutes, `90:00`, `4:00:00`, `1-12`, `1-12:30`, `1-12:30:00`. Zero means no
-/// limit.
-pub fn time(text: &str) -> Option<Duration> {
-    if ["UNLIMITED", "INFINITE"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
-        return Some(Duration::ZERO);
-    }
-    let (days, rest) = text.split_once('-').map_or((None, text), |(days, rest)| (Some(days), rest));
-    let parts = rest.split(':').map(|part| part.parse::<u64>().ok()).collect::<Option<Vec<_>>>()?;
-    let seconds = match (days, parts.as_slice()) {
-        (None, [minutes]) => minutes.checked_mul(60)?,
-        (None, [minutes, seconds]) => minutes.checked_mul(60)?.checked_add(*seconds)?,
-        (_, [hours, rest @ ..]) if rest.len() <= 2 => {
-            let [minutes, seconds] = [0, 1].map(|at| rest.get(at).copied().unwrap_or(0));
-            let days: u64 = days.map_or(Some(0), |days| days.parse().ok())?;
-            let hours = days.checked_mul(24)?.checked_add(*hours)?;
-            hours.checked_mul(3600)?.checked_add(minutes.checked_mul(60)?)?.checked_add(seconds)?
-        }
-        _ => return None,
-    };
-    Some(Duration::from_secs(seconds))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -480,10 +425,16 @@ mod tests {
         assert_eq!(flags(&["--export=ALL,A=1,2,B"]), "--env=A=1,2 --env=B");
         assert_eq!(flags(&["--container-env=A,B"]), "--env=A --env=B");
         assert_eq!(flags(&["-C ib&a100"]), "--constraint=node.labels.ib==true --constraint=node.labels.a100==true");
+        assert_eq!(flags(&["-C a|b"]), "--constraint=node.labels.a==true||node.labels.b==true");
+        assert_eq!(flags(&["--arr=[0-4]%2"]), "--array=0-4%2");
+        for gpus in ["--gres=gpu:2", "--gpus-per-node=2", "--gpus=2", "-n2 --ntasks-per-gpu=1"] {
+            assert_eq!(flags(&[gpus, "--mem-per-gpu=1M --cpus-per-gpu=3"]), "--gpus=2 --cpus=6 --memory=2097152b");
+        }
         for wrong in [
             "--licenses=matlab",
             "--gres=fpga:1",
-            "--constraint=a|b",
+            "--constraint=a|b&c",
+            "--ntasks-per-gpu=2",
             "--time=soon",
             "-J",
             "train.py",
@@ -504,6 +455,8 @@ mod tests {
         assert_eq!(sizes("--nodes=4 --ntasks-per-node=2"), (4, 8));
         assert_eq!(sizes("-n 8 --ntasks-per-node=3"), (3, 8));
         assert_eq!(sizes("--nodes=1-1"), (1, 1));
+        assert_eq!(sizes("-w g[1-2] --tasks-per-node=2"), (2, 4));
+        assert_eq!(sizes("-N2 --gres=gpu:2 --ntasks-per-gpu=2"), (2, 8));
         assert_eq!(flags(&["-N2 --gpus=8"]), "--gpus=4");
         assert_eq!(flags(&["-n4 --gpus-per-task=a100:2"]), "--gpus=\"count=8\",\"options=model=a100\"");
         assert!(read(&["-N3 --gpus=8"]).is_err());
@@ -514,15 +467,5 @@ mod tests {
         let sbatch = read(&["--mail-type END --quiet -vQ -o out --signal=B:USR1@300"]).unwrap();
         assert_eq!((sbatch.passed_over.as_slice(), sbatch.warns_script), (&["--mail-type".to_owned()][..], true));
         assert_eq!((sbatch.output.as_deref(), sbatch.quiet), (Some("out"), true));
-    }
-
-    #[test]
-    fn slurm_time_formats_are_parsed() {
-        let seconds = |text| time(text).map(|time| time.as_secs());
-        assert_eq!(
-            ["90", "90:30", "4:00:00", "1-12", "1-0:30", "UNLIMITED"].map(seconds),
-            [5400, 5430, 14400, 129_600, 88_200, 0].map(Some)
-        );
-        assert_eq!(["", "x", "1:2:3:4", "-1", "1-", "99999999999999999999"].map(seconds), [None; 6]);
     }
 }

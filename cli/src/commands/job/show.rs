@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState},
+    spec::{DeviceReport, Job, JobState, RunReport},
     unit,
 };
 use hoist_toolbox::json;
@@ -47,6 +47,32 @@ fn clock(at: Timestamp) -> String {
     time::rfc3339(at.as_second())
 }
 
+fn of_requested(peak: u64, requested: u64) -> String {
+    let peak = unit::format_bytes_binary(peak);
+    if requested == 0 { peak } else { format!("{peak} of {}", unit::format_bytes_binary(requested)) }
+}
+
+/// Describes the CPU time of a job, and its share of what the job had.
+fn cpu_time(job: &Job, report: &RunReport) -> String {
+    let seconds = report.cpu_millis() as f64 / 1000.0;
+    let ran = job.status.ended.zip(job.status.started).map(|(end, start)| end.duration_since(start).as_secs_f64());
+    let had = ran.unwrap_or_default() * job.spec.each.nano_cpus as f64 / 1e9 * f64::from(job.spec.tasks);
+    if had > 0.0 {
+        format!("{seconds:.1} s, {:.0} % of its CPUs", seconds / had * 100.0)
+    } else {
+        format!("{seconds:.1} s")
+    }
+}
+
+/// Describes how much a job has used a device.
+pub fn describe_device(device: &DeviceReport) -> String {
+    let busy = device.used.idle_percent().map(|idle| format!("{:.0} % busy", 100.0 - idle));
+    let memory =
+        device.peak_memory.map(|peak| format!("peak memory {}", of_requested(peak, device.memory.unwrap_or(0))));
+    let known: Vec<String> = busy.into_iter().chain(memory).collect();
+    if known.is_empty() { "not measured".to_owned() } else { known.join(", ") }
+}
+
 fn text(job: &Job) -> String {
     let status = &job.status;
     let mut lines: Vec<(&str, String)> = vec![
@@ -83,10 +109,16 @@ fn text(job: &Job) -> String {
     optional("Exit code", status.exit_code.map(|code| code.to_string()));
     let used = &status.used;
     optional("Devices idle", used.idle_percent().map(|percent| format!("{percent:.1} %")));
+    let report = status.report.clone().unwrap_or_default();
+    optional("Peak memory", report.peak_memory.map(|peak| of_requested(peak, job.spec.each.memory)));
+    optional("CPU time", status.report.as_ref().map(|report| cpu_time(job, report)));
+    for device in &report.devices {
+        optional("GPU", Some(format!("{} on {}: {}", device.name, device.node, describe_device(device))));
+    }
     let energy = (used.energy_millijoules > 0).then(|| format!("{:.4} kWh", used.energy_millijoules as f64 / 3.6e9));
     optional("Energy", energy);
     optional("Attempts", Some(status.attempts.to_string()));
     optional("Before that", Some(status.before.clone()));
     optional("Nodes", Some(status.node_names.join(" ")));
-    lines.into_iter().map(|(name, text)| format!("{:<12}{text}\n", format!("{name}:"))).collect()
+    lines.into_iter().map(|(name, text)| format!("{:<11} {text}\n", format!("{name}:"))).collect()
 }

@@ -24,7 +24,7 @@ use crate::{
 
 /// Submits a job and prints its number.
 pub async fn submit(cx: &Context, args: SubmitArgs) -> CommandResult {
-    let resolved = resolve(cx, args.submit)?;
+    let resolved = resolve(cx, args.submit).await?;
     let job = resolved.flags.job.clone();
     let request = resolved.request(cx).await?;
     if let Some(schedule) = &job.cron {
@@ -61,7 +61,7 @@ fn all_of(container: String) -> LogsArgs {
 
 /// Submits a job, shows its output and exits with its exit code. An interrupt cancels the job.
 pub async fn run(cx: &Context, args: JobRunArgs) -> CommandResult {
-    let resolved = resolve(cx, args.submit)?;
+    let resolved = resolve(cx, args.submit).await?;
     follow_new(cx, resolved).await
 }
 
@@ -82,7 +82,8 @@ pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags) -> Command
     let container = &request.spec.container;
     let (tty, stdin) = (container.tty, container.open_stdin);
     terminal::check(tty, stdin)?;
-    let several = request.spec.tasks > 1;
+    // The first container of a Slurm script has the output of all its steps.
+    let several = request.spec.tasks > 1 && request.spec.batch.as_ref().is_none_or(|batch| batch.tasks == 0);
     if several && (tty || stdin) {
         return Err(Failure::usage("-i and -t cannot be used for a job with several tasks")
             .hint("once the job runs, attach to one task with: hoist job attach --rank N JOB"));

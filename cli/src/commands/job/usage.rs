@@ -16,6 +16,7 @@ struct UsageTotals {
     jobs: u64,
     device_millis: u64,
     cpu_millis: u64,
+    wait_millis: u64,
     used: DeviceUsageTotals,
 }
 
@@ -23,6 +24,15 @@ impl UsageTotals {
     /// Returns the share of device time in which the devices were idle, in percent, or nothing without measurements.
     fn idle(&self) -> String {
         self.used.idle_percent().map(|percent| format!("{percent:.1}")).unwrap_or_default()
+    }
+
+    fn idle_millis(&self) -> u64 {
+        self.used.measured_millis.saturating_sub(self.used.busy_millis)
+    }
+
+    /// Returns the mean time that the jobs waited, in minutes.
+    fn wait_minutes(&self) -> f64 {
+        self.wait_millis as f64 / self.jobs.max(1) as f64 / 60_000.0
     }
 
     /// Returns the energy in kWh.
@@ -46,32 +56,55 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
         }
     }
     let rows: Vec<UsageRow> = cx.client.get("/hoist/v1/usage").read().await?;
-    let mut sums: BTreeMap<String, UsageTotals> = BTreeMap::new();
+    let mut sums: BTreeMap<Vec<String>, UsageTotals> = BTreeMap::new();
     let within = |row: &&UsageRow| {
         args.since.as_ref().is_none_or(|since| row.day >= *since) && args.until.as_ref().is_none_or(|u| row.day <= *u)
     };
     for row in rows.iter().filter(within) {
-        let key = match args.by.as_str() {
+        let part = |by: &String| match by.as_str() {
             "project" => row.project.clone().unwrap_or_else(|| "-".into()),
+            "gpu" => row.model.clone().unwrap_or_else(|| "-".into()),
             "day" => row.day.clone(),
             _ => row.user.clone(),
         };
-        let sum = sums.entry(key).or_default();
+        let sum = sums.entry(args.by.iter().map(part).collect()).or_default();
+        sum.wait_millis += row.wait_millis;
         sum.jobs += row.jobs;
         sum.device_millis += row.device_millis;
         sum.cpu_millis += row.cpu_millis;
         sum.used.add(&row.used);
     }
-    let heading = args.by.to_uppercase();
+    let mut sums: Vec<_> = sums.into_iter().collect();
+    if args.waste {
+        sums.sort_by_key(|(_, sum)| std::cmp::Reverse(sum.idle_millis()));
+    }
+    // Scripts read the usual columns, so further ones only come with the flags that ask for them.
+    let is_detailed = args.waste || args.by.iter().any(|by| by == "gpu");
+    let hours = |millis: u64| millis as f64 / MILLIS_PER_HOUR;
+    let heading = args.by.join("/").to_uppercase();
     if args.format.as_deref() == Some("csv") {
-        cx.printer.line(format!("{},jobs,device_hours,cpu_hours,idle_percent,energy_kwh", args.by))?;
+        let more = if is_detailed { ",idle_hours,mean_wait_minutes" } else { "" };
+        cx.printer.line(format!("{},jobs,device_hours,cpu_hours,idle_percent,energy_kwh{more}", args.by.join(",")))?;
         for (key, sum) in &sums {
-            let (devices, cpus) = (sum.device_millis as f64 / MILLIS_PER_HOUR, sum.cpu_millis as f64 / MILLIS_PER_HOUR);
-            let key = cell(key);
-            cx.printer.line(format!("{key},{},{devices:.3},{cpus:.3},{},{:.4}", sum.jobs, sum.idle(), sum.energy()))?;
+            let key = key.iter().map(|part| cell(part)).collect::<Vec<_>>().join(",");
+            let (devices, cpus) = (hours(sum.device_millis), hours(sum.cpu_millis));
+            let more = if is_detailed {
+                format!(",{:.3},{:.1}", hours(sum.idle_millis()), sum.wait_minutes())
+            } else {
+                String::new()
+            };
+            cx.printer.line(format!(
+                "{key},{},{devices:.3},{cpus:.3},{},{:.4}{more}",
+                sum.jobs,
+                sum.idle(),
+                sum.energy()
+            ))?;
         }
         return Ok(Exit::OK);
     }
+    let usual = "{{.Account}}\t{{.Jobs}}\t{{.DeviceHours}}\t{{.CPUHours}}\t{{.Idle}}\t{{.EnergyKWh}}";
+    let columns =
+        if is_detailed { format!("{usual}\t{{{{.IdleHours}}}}\t{{{{.WaitMinutes}}}}") } else { usual.to_owned() };
     let list = ListLayout {
         headings: &[
             ("Account", heading.as_str()),
@@ -80,8 +113,10 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
             ("CPUHours", "CPU HOURS"),
             ("Idle", "IDLE"),
             ("EnergyKWh", "ENERGY KWH"),
+            ("IdleHours", "IDLE HOURS"),
+            ("WaitMinutes", "MEAN WAIT MINUTES"),
         ],
-        columns: "{{.Account}}\t{{.Jobs}}\t{{.DeviceHours}}\t{{.CPUHours}}\t{{.Idle}}\t{{.EnergyKWh}}",
+        columns: &columns,
         quiet: "{{.Account}}",
         may_cut: &[],
     };
@@ -89,10 +124,12 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
         .into_iter()
         .map(|(key, sum)| {
             ListRow::new()
-                .set("Account", key)
+                .set("Account", key.join("/"))
+                .set("IdleHours", format!("{:.2}", hours(sum.idle_millis())))
+                .set("WaitMinutes", format!("{:.1}", sum.wait_minutes()))
                 .set("Jobs", sum.jobs.to_string())
-                .set("DeviceHours", format!("{:.2}", sum.device_millis as f64 / MILLIS_PER_HOUR))
-                .set("CPUHours", format!("{:.2}", sum.cpu_millis as f64 / MILLIS_PER_HOUR))
+                .set("DeviceHours", format!("{:.2}", hours(sum.device_millis)))
+                .set("CPUHours", format!("{:.2}", hours(sum.cpu_millis)))
                 .set(
                     "Idle",
                     Some(sum.idle()).filter(|idle| !idle.is_empty()).map(|idle| format!("{idle}%")).unwrap_or_default(),

@@ -13,6 +13,8 @@ use crate::control::ControlError;
 
 /// The ulimits that a user can set. Others would give a process priority over those of other users.
 const ALLOWED_ULIMITS: [&str; 9] = ["core", "cpu", "data", "fsize", "locks", "memlock", "nofile", "nproc", "stack"];
+/// The default weight of a container among those that compete for a CPU.
+const DEFAULT_CPU_SHARES: u64 = 1024;
 /// Log drivers that write to the node's own disk.
 const LOCAL_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 
@@ -20,7 +22,7 @@ const LOCAL_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 ///
 /// # Errors
 /// The error names the first setting that requires root.
-pub(in crate::control) fn confine(request: &mut JobRequest, user: &str, run_as: &RunAs) -> Result<(), ControlError> {
+pub(super) fn confine(request: &mut JobRequest, user: &str, run_as: &RunAs) -> Result<(), ControlError> {
     if let Some(other) = request.user.as_ref().filter(|other| *other != user) {
         return Err(refused(&format!("a job for {other}")));
     }
@@ -31,6 +33,10 @@ pub(in crate::control) fn confine(request: &mut JobRequest, user: &str, run_as: 
     spec.labels.retain(|name, _| !is_reserved(name));
     let run_as = RunAs { trusted: Vec::new(), ..run_as.clone() };
     spec.container = container(std::mem::take(&mut spec.container), run_as)?;
+    // The job is allocated, and charged for, all that its limits let it use.
+    let limits = &spec.container.resources;
+    spec.each.nano_cpus = spec.each.nano_cpus.max(limits.nano_cpus.unwrap_or(0));
+    spec.each.memory = spec.each.memory.max(limits.memory.unwrap_or(0));
     Ok(())
 }
 
@@ -106,7 +112,8 @@ fn container(given: ContainerSpec, run_as: RunAs) -> Result<ContainerSpec, Contr
         shm_size: given.shm_size,
         storage_options: given.storage_options,
         logging: given.logging,
-        runtime: given.runtime,
+        // NVIDIA's runtime would only give the job devices, which the queue does.
+        runtime: given.runtime.filter(|name| name != "nvidia"),
         run_as: Some(run_as),
         ..ContainerSpec::default()
     })
@@ -123,6 +130,8 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         let (uid, gid) = user.split_once(':').unwrap_or((user, ""));
         uid == run_as.uid.to_string() && (gid.is_empty() || gid == run_as.gid.to_string())
     };
+    let is_own_group =
+        |group: &String| group.parse().is_ok_and(|gid: u32| gid == run_as.gid || run_as.groups.contains(&gid));
     let is_limit = |name: &str| ALLOWED_ULIMITS.contains(&name.to_ascii_lowercase().as_str());
     let has_own_networks = matches!(given.network_mode, NetworkMode::Networks | NetworkMode::None | NetworkMode::Host);
     let is_usual = given.networks.iter().all(|network| matches!(network.network.as_str(), "" | "bridge" | "default"));
@@ -135,7 +144,7 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         (security.unmasked_paths, "--security-opt systempaths"),
         (security.writable_cgroups == Some(true), "--security-opt writable-cgroups"),
         (given.user.as_ref().is_some_and(|user| !user.is_empty() && !own_user(user)), "--user for another user"),
-        (!given.group_add.is_empty(), "--group-add"),
+        (!given.group_add.iter().all(is_own_group), "--group-add for another group"),
         (!given.volumes_from.is_empty(), "--volumes-from"),
         (!given.links.is_empty(), "--link"),
         (!has_own_networks, "another container's network"),
@@ -153,7 +162,9 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         (matches!(namespaces.ipc, NamespaceMode::Container(_)), "another container's IPC namespace"),
         (!given.sysctls.is_empty(), "--sysctl"),
         (given.ulimits.iter().any(|limit| !is_limit(&limit.name)), "--ulimit of this kind"),
-        (given.oom_kill_disable || given.oom_score_adj.is_some_and(|score| score < 0), "--oom-kill-disable"),
+        (given.oom_kill_disable, "--oom-kill-disable"),
+        (given.oom_score_adj.is_some_and(|score| score < 0), "a negative --oom-score-adj"),
+        (resources.cpu_shares.is_some_and(|shares| shares > DEFAULT_CPU_SHARES), "--cpu-shares above 1024"),
         (given.logging.driver.iter().any(|driver| !LOCAL_LOG_DRIVERS.contains(&driver.as_str())), "this --log-driver"),
         (given.runtime.iter().any(|name| !["", "hoist", "nvidia"].contains(&name.as_str())), "another --runtime"),
         (!given.post_start.is_empty() || !given.pre_stop.is_empty(), "post_start or pre_stop"),
@@ -202,7 +213,7 @@ mod tests {
 
     fn confined(container: ContainerSpec) -> Result<ContainerSpec, String> {
         let mut request = JobRequest { spec: JobSpec { container, ..JobSpec::default() }, ..JobRequest::default() };
-        let run_as = RunAs { uid: 1000, gid: 100, groups: vec![7], trusted: vec!["/etc".into()] };
+        let run_as = RunAs { uid: 1000, gid: 100, groups: vec![7], trusted: vec!["/etc".into()], ..RunAs::default() };
         confine(&mut request, "ann", &run_as).map_err(|error| error.to_string())?;
         Ok(request.spec.container)
     }
@@ -213,12 +224,13 @@ mod tests {
         let asks = ContainerSpec {
             image: "trainer".into(),
             user: Some("1000".into()),
+            group_add: vec!["7".into()],
             mounts: vec![mount(MountKind::Bind, "/home/ann")],
             labels: [("hoist.job.id".into(), "x".into()), ("mine".into(), "y".into())].into(),
             ..ContainerSpec::default()
         };
         let got = confined(asks).unwrap();
-        assert_eq!(got.run_as, Some(RunAs { uid: 1000, gid: 100, groups: vec![7], trusted: Vec::new() }));
+        assert_eq!(got.run_as, Some(RunAs { uid: 1000, gid: 100, groups: vec![7], ..RunAs::default() }));
         assert_eq!(
             (got.user.as_deref(), got.security.cap_drop.as_slice()),
             (Some("1000:100"), &["ALL".to_owned()][..])

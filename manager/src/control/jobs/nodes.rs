@@ -1,9 +1,21 @@
-//! The cluster's nodes as shown to users of the job queue.
+//! The cluster's nodes as users and admins of the job queue know them.
 
-use hoist_proto::spec::{Availability, JobState, NodeState, QueueNode};
+use std::collections::BTreeMap;
+
+use hoist_proto::spec::{
+    Availability, DeviceCounts, JobState, Node, NodeState, QueueCaller, QueueNode, QueueNodeChange,
+};
+use hoist_scheduler::holds_devices;
+use hoist_store::Tables;
 
 use super::ControlApi;
-use crate::jobs::QueuePassView;
+use crate::{
+    control::ControlError,
+    jobs::{QueuePassView, is_admin},
+};
+
+/// The node label with the reason for which an admin has paused it.
+const PAUSE_REASON_LABEL: &str = "hoist.pause-reason";
 
 impl ControlApi {
     /// Returns all nodes, with the resources that jobs use on them.
@@ -31,6 +43,8 @@ impl ControlApi {
                         .filter(|(_, value)| *value == "true")
                         .map(|(name, _)| name.clone())
                         .collect(),
+                    gres: gres(tables, node),
+                    reason: node.spec.labels.get(PAUSE_REASON_LABEL).filter(|_| !takes).cloned().unwrap_or_default(),
                     ..QueueNode::default()
                 };
                 for kind in &description.devices {
@@ -48,5 +62,79 @@ impl ControlApi {
             nodes.sort_by(|one, other| one.name.cmp(&other.name));
             nodes
         })
+    }
+
+    /// Makes a node accept no new jobs, or accept them again. Jobs that run there continue.
+    ///
+    /// # Errors
+    /// Fails for callers who are not admins, and unless exactly one node has this name.
+    #[hoist_toolbox::boxed]
+    pub async fn pause_queue_node(
+        &self,
+        caller: QueueCaller,
+        name: &str,
+        change: QueueNodeChange,
+    ) -> Result<(), ControlError> {
+        self.inner
+            .store
+            .update(|tx| {
+                if !is_admin(tx, &caller) {
+                    return Err(ControlError::Forbidden("only an admin can drain or resume a node".into()));
+                }
+                let named = tx.nodes().iter().filter(|node| node.display_name() == name || node.id.as_str() == name);
+                let named: Vec<_> = named.map(|node| node.id.clone()).collect();
+                let [id] = named.as_slice() else {
+                    return Err(ControlError::invalid(format!(
+                        "{} nodes are named {name:?}; see sinfo -N",
+                        named.len()
+                    )));
+                };
+                tx.modify::<Node>(id, |node| {
+                    node.spec.labels.remove(PAUSE_REASON_LABEL);
+                    node.spec.availability = if change.paused { Availability::Pause } else { Availability::Active };
+                    if change.paused && !change.reason.is_empty() {
+                        node.spec.labels.insert(PAUSE_REASON_LABEL.into(), change.reason.clone());
+                    }
+                })?;
+                Ok(())
+            })
+            .await
+    }
+}
+
+/// Counts a node's devices by the names with which `--gres` requests them.
+fn gres(tables: &Tables, node: &Node) -> BTreeMap<String, DeviceCounts> {
+    let assigned: Vec<_> =
+        tables.tasks_on(&node.id).filter(|task| holds_devices(task)).flat_map(|task| &task.devices).collect();
+    let mut counts: BTreeMap<String, DeviceCounts> = BTreeMap::new();
+    for kind in &node.description.devices {
+        let class = kind.name.rsplit('/').next().unwrap_or(&kind.name);
+        for device in &kind.devices {
+            let name = short_model(&device.facts.model).map_or(class.to_owned(), |model| format!("{class}:{model}"));
+            let is_assigned = assigned.iter().any(|one| one.kind == kind.name && one.name == device.name);
+            let counts = counts.entry(name).or_default();
+            counts.total += 1;
+            counts.used += u32::from(is_assigned || !device.held.is_empty());
+        }
+    }
+    counts
+}
+
+/// Returns the word that identifies a model: its first one with a digit, joined to the one before if it is a number.
+fn short_model(model: &str) -> Option<String> {
+    let words: Vec<&str> = model.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let at = words.iter().position(|word| word.contains(|c: char| c.is_ascii_digit()))?;
+    let from = if words[at].parse::<u32>().is_ok() { at.checked_sub(1)? } else { at };
+    Some(words[from..=at].concat().to_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn models_are_shortened_to_a_word_that_requests_them() {
+        let short = ["NVIDIA A100-SXM4-80GB", "NVIDIA GeForce RTX 4090", "Radeon Pro"].map(short_model);
+        assert_eq!(short, [Some("a100".into()), Some("rtx4090".into()), None]);
     }
 }

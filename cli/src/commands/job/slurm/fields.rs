@@ -2,10 +2,10 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState, WaitCause},
+    spec::{Job, JobCondition, JobState, RunReport, WaitCause},
 };
 
-use super::super::{ls::whole_seconds, start_time::local};
+use super::super::{ls::whole_seconds, start_time};
 
 /// Fields of Slurm that have no equivalent, and are shown as empty.
 const UNSUPPORTED_FIELDS: &[&str] = &[
@@ -84,12 +84,75 @@ pub fn state(job: &Job) -> (&'static str, &'static str) {
         JobState::Pending => ("PENDING", "PD"),
         JobState::Running if job.status.leaving.is_some() => ("COMPLETING", "CG"),
         JobState::Running => ("RUNNING", "R"),
+        JobState::Completed | JobState::Failed if ran_out_of_memory(job) => ("OUT_OF_MEMORY", "OOM"),
         JobState::Completed => ("COMPLETED", "CD"),
         JobState::Failed => ("FAILED", "F"),
         JobState::Cancelled => ("CANCELLED", "CA"),
         JobState::TimedOut if job.status.started.is_none() => ("DEADLINE", "DL"),
         JobState::TimedOut => ("TIMEOUT", "TO"),
     }
+}
+
+fn ran_out_of_memory(job: &Job) -> bool {
+    job.status.report.as_ref().is_some_and(|report| report.out_of_memory)
+}
+
+/// Returns a job's exit code and the signal that ended it; at most one of them is not zero.
+pub fn exit_code_and_signal(job: &Job) -> (i32, i32) {
+    /// What Slurm shows in place of a signal for a job that ran out of memory.
+    const OUT_OF_MEMORY_SIGNAL: i32 = 125;
+    let (status, code) = (&job.status, job.status.exit_code.unwrap_or(0));
+    // The first process of a script's container survives the script, and exits with 128 plus the signal.
+    let was_stopped = matches!(status.state, JobState::Cancelled | JobState::TimedOut) && (129..=192).contains(&code);
+    match status.report.as_ref().and_then(|report| report.signal) {
+        _ if state(job).1 == "OOM" => (0, OUT_OF_MEMORY_SIGNAL),
+        Some(signal) => (0, signal),
+        None if was_stopped => (0, code - 128),
+        None => (code, 0),
+    }
+}
+
+/// Formats a time as `SLURM_TIME_FORMAT` says, if that is a format of `strftime`.
+pub fn local(at: Timestamp) -> String {
+    let format = std::env::var("SLURM_TIME_FORMAT").ok().filter(|format| format.contains('%'));
+    let zoned = at.to_zoned(jiff::tz::TimeZone::system());
+    format.and_then(|format| jiff::fmt::strtime::format(format, &zoned).ok()).unwrap_or_else(|| start_time::local(at))
+}
+
+/// Formats CPU time as `sacct` does: with milliseconds if it is below an hour.
+fn format_cpu_time(millis: u64) -> String {
+    let seconds = millis / 1000;
+    if seconds >= 3600 {
+        format_slurm_duration(seconds, true)
+    } else {
+        format!("{:02}:{:02}.{:03}", seconds / 60, seconds % 60, millis % 1000)
+    }
+}
+
+/// Returns the value of a field about what a job has used; `None` for other fields, and if it was not measured.
+fn usage_field(report: &RunReport, field: &str) -> Option<String> {
+    Some(match field {
+        "maxrss" => format!("{}K", report.peak_memory? >> 10),
+        "totalcpu" => format_cpu_time(report.cpu_millis()),
+        "usercpu" => format_cpu_time(report.user_millis),
+        "systemcpu" => format_cpu_time(report.system_millis),
+        "tresusageinmax" => {
+            let devices = || report.devices.iter();
+            let busy =
+                devices().filter_map(|device| device.used.idle_percent()).map(|idle| (100.0 - idle).round() as u64);
+            let parts = [
+                Some(format!("cpu={}", format_slurm_duration(report.cpu_millis() / 1000, true))),
+                devices()
+                    .filter_map(|device| device.peak_memory)
+                    .max()
+                    .map(|peak| format!("gres/gpumem={}M", peak >> 20)),
+                busy.max().map(|busy| format!("gres/gpuutil={busy}")),
+                report.peak_memory.map(|peak| format!("mem={}K", peak >> 10)),
+            ];
+            parts.into_iter().flatten().collect::<Vec<_>>().join(",")
+        }
+        _ => return None,
+    })
 }
 
 /// Returns whether a word in a list of states matches this job.
@@ -117,13 +180,13 @@ impl SlurmJobRow<'_> {
         }
     }
 
-    fn seconds(&self) -> u64 {
+    pub fn seconds(&self) -> u64 {
         let status = &self.job.status;
         let until = status.ended.unwrap_or(self.now);
         status.started.map_or(0, |started| whole_seconds(until.duration_since(started)).as_secs())
     }
 
-    fn cpus(&self) -> u64 {
+    pub fn cpus(&self) -> u64 {
         let each = self.job.spec.each.nano_cpus.div_ceil(1_000_000_000).max(1);
         each * u64::from(self.job.spec.tasks.max(1))
     }
@@ -138,9 +201,11 @@ impl SlurmJobRow<'_> {
                 Some(WaitCause::Dependency) => "Dependency",
                 Some(WaitCause::Priority) => "Priority",
                 Some(WaitCause::ArrayLimit) => "JobArrayTaskLimit",
+                Some(WaitCause::Quota) => "AssociationResourceLimit",
                 _ => "Resources",
             },
             JobState::TimedOut => "TimeLimit",
+            JobState::Completed | JobState::Failed if ran_out_of_memory(self.job) => "OutOfMemory",
             JobState::Failed => "NonZeroExitCode",
             _ => "None",
         }
@@ -161,6 +226,39 @@ impl SlurmJobRow<'_> {
         parts.join(",")
     }
 
+    /// Returns the dependencies that the job waits for, in the syntax of `--dependency`.
+    fn dependencies(&self) -> String {
+        let spec = &self.job.spec;
+        let of_jobs = spec.depends.iter().map(|needed| {
+            let kind = match needed.when {
+                JobCondition::Success => "afterok",
+                JobCondition::Failure => "afternotok",
+                JobCondition::End => "afterany",
+                JobCondition::Start => "after",
+                JobCondition::Same => "aftercorr",
+            };
+            format!("{kind}:{}{}", needed.job, needed.index.map(|index| format!("_{index}")).unwrap_or_default())
+        });
+        let all = of_jobs.chain(spec.singleton.then(|| "singleton".to_owned())).map(|one| one + "(unfulfilled)");
+        all.collect::<Vec<_>>().join(if spec.depends_on_any { "?" } else { "," })
+    }
+
+    /// Returns the GPUs of each node.
+    fn gres(&self) -> String {
+        let requests = self.job.spec.each.all_requests();
+        let counted = requests.iter().filter_map(|request| {
+            let model = request.options.get("model").map(|model| format!("{model}:")).unwrap_or_default();
+            Some(format!("gres/gpu:{model}{}", request.count?))
+        });
+        Some(counted.collect::<Vec<_>>().join(",")).filter(|text| !text.is_empty()).unwrap_or_else(|| "N/A".to_owned())
+    }
+
+    /// Returns the nodes that the job has asked for by name.
+    fn requested_nodes(&self) -> String {
+        let alternatives = self.job.spec.constraints.iter().flat_map(|text| text.split("||"));
+        alternatives.filter_map(|text| text.strip_prefix("node.hostname==")).collect::<Vec<_>>().join(",")
+    }
+
     /// Returns the value of a field, or `None` for an unknown one. `long` selects the format of times in `sacct`.
     pub fn get(&self, field: &str, long: bool) -> Option<String> {
         let (job, status, spec) = (self.job, &self.job.status, &self.job.spec);
@@ -169,8 +267,16 @@ impl SlurmJobRow<'_> {
         let limit = spec.time_limit.map(|limit| limit.as_secs());
         let unlimited = || "UNLIMITED".to_owned();
         let nodes = || status.node_names.join(",");
-        let text = match field.to_lowercase().as_str() {
-            "jobid" | "jobidraw" | "jobarrayid" | "id" => self.id(),
+        let field = field.to_lowercase();
+        if let Some(used) = status.report.as_ref().and_then(|report| usage_field(report, &field)) {
+            return Some(used);
+        }
+        let text = match field.as_str() {
+            "jobidraw" if self.waiting.is_some() => job.number.to_string(),
+            "jobidraw" => job.slurm_id(),
+            "jobid" | "jobarrayid" | "id" => self.id(),
+            "requestednodes" => self.requested_nodes(),
+            "tres-per-node" | "gres" => self.gres(),
             "arrayjobid" => job.number.to_string(),
             "arraytaskid" => match (self.waiting, &job.array) {
                 (Some(indices), _) => indices.to_owned(),
@@ -217,21 +323,16 @@ impl SlurmJobRow<'_> {
                 nodes => nodes,
             },
             "priority" | "prioritylong" => spec.priority.to_string(),
-            "exitcode" | "exit_code" | "derivedexitcode" => match status.exit_code.unwrap_or(0) {
-                code if code > 128 => format!("0:{}", code - 128),
-                code => format!("{code}:0"),
-            },
+            "exitcode" | "exit_code" | "derivedexitcode" => {
+                let (code, signal) = exit_code_and_signal(job);
+                format!("{code}:{signal}")
+            }
             "restarts" | "restartcnt" => status.attempts.saturating_sub(1).to_string(),
             "command" => super::scontrol::command(job),
             "workdir" => super::scontrol::submit_dir(job),
-            "reqtres" | "tres" | "alloctres" | "tres-alloc" | "tres-per-node" | "gres" => self.resources(),
-            "dependency" => {
-                if status.wait_cause == Some(WaitCause::Dependency) {
-                    status.reason.clone()
-                } else {
-                    "(null)".to_owned()
-                }
-            }
+            "reqtres" | "tres" | "alloctres" | "tres-alloc" => self.resources(),
+            "dependency" if status.wait_cause == Some(WaitCause::Dependency) => self.dependencies(),
+            "dependency" => "(null)".to_owned(),
             "cluster" => "hoist".to_owned(),
             "qos" => "normal".to_owned(),
             "batchhost" => status.node_names.first().cloned().unwrap_or_else(|| "n/a".to_owned()),

@@ -1,5 +1,6 @@
 //! Parses command lines like Slurm's commands: `-hu ann`, `--format=%i`, `-o %i`.
 
+use super::super::options::by_long_name;
 use crate::failure::Failure;
 
 /// An option: its letter, which may be empty, its name, and whether it has a value.
@@ -28,7 +29,7 @@ impl ParsedOptions {
             };
             if let Some(long) = word.strip_prefix("--").filter(|long| !long.is_empty()) {
                 let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
-                let (_, name, takes) = known.iter().find(|(_, known, _)| *known == name).ok_or_else(unknown)?;
+                let (_, name, takes) = by_long_name(known, name, |(_, name, _)| name).ok_or_else(unknown)?;
                 let value = match value {
                     None if *takes => words.next().cloned().ok_or_else(|| missing(program, word))?,
                     value => value.unwrap_or_default().to_owned(),
@@ -58,6 +59,15 @@ impl ParsedOptions {
             }
         }
         Ok(options)
+    }
+
+    /// Lets variables such as `SQUEUE_FORMAT` set the options that the command line has not set.
+    pub fn with_variables(mut self, variables: &[(&str, &'static str)]) -> Self {
+        for (variable, name) in variables {
+            let value = std::env::var(variable).ok().filter(|value| !value.is_empty() && !self.has(name));
+            self.given.extend(value.map(|value| (*name, value)));
+        }
+        self
     }
 
     pub fn has(&self, name: &str) -> bool {

@@ -1,10 +1,10 @@
-//! `squeue --json`: a job with Slurm's keys, beside Hoist's own.
+//! `squeue --json` and `sacct --json`: a job with Slurm's keys.
 
-use hoist_proto::clock::Timestamp;
+use hoist_proto::{clock::Timestamp, spec::Job};
 use hoist_toolbox::json;
 use serde_json::{Value, json};
 
-use super::fields::{SlurmJobRow, state};
+use super::fields::{SlurmJobRow, exit_code_and_signal, state};
 
 /// Returns a number in Slurm's form for values that may be missing.
 fn number(value: Option<i64>) -> Value {
@@ -15,7 +15,40 @@ fn time(at: Option<Timestamp>) -> Value {
     number(at.map(Timestamp::as_second))
 }
 
-/// Returns one entry of `jobs`.
+fn exit_code(job: &Job) -> Value {
+    let (code, signal) = exit_code_and_signal(job);
+    json!({ "return_code": number(Some(code.into())), "signal": { "id": number(Some(signal.into())) } })
+}
+
+/// Returns one entry of the `jobs` of `sacct`.
+pub fn accounted_job(entry: SlurmJobRow<'_>) -> Value {
+    let (job, status) = (entry.job, &entry.job.status);
+    let get = |field: &str| entry.get(field, true).unwrap_or_default();
+    let second = |at: Option<Timestamp>| at.map_or(0, Timestamp::as_second);
+    let cpu_millis = status.report.as_ref().map_or(0, |report| report.cpu_millis());
+    json!({
+        "account": get("account"),
+        "allocation_nodes": job.spec.tasks,
+        "array": { "job_id": job.array.map_or(0, |_| job.number), "task_id": number(job.array.map(|array| array.index.into())) },
+        "exit_code": exit_code(job),
+        "job_id": job.unique_number().unwrap_or(job.number),
+        "name": job.spec.name,
+        "nodes": get("nodelist"),
+        "partition": get("partition"),
+        "state": { "current": [state(job).0], "reason": get("reason") },
+        "time": {
+            "elapsed": entry.seconds(),
+            "end": second(status.ended),
+            "start": second(status.started),
+            "submission": job.meta.created.as_second(),
+            "total": { "seconds": cpu_millis / 1000, "microseconds": cpu_millis % 1000 * 1000 },
+        },
+        "user": job.user,
+        "working_directory": get("workdir"),
+    })
+}
+
+/// Returns one entry of the `jobs` of `squeue`, with Hoist's own keys beside Slurm's.
 ///
 /// # Errors
 /// Does not fail for jobs received from the daemon.
@@ -24,8 +57,7 @@ pub fn job(entry: SlurmJobRow<'_>) -> Result<Value, serde_json::Error> {
     let get = |field: &str| entry.get(field, false).unwrap_or_default();
     let count = |field: &str| number(get(field).parse().ok());
     let minutes = spec.time_limit.and_then(|limit| i64::try_from(limit.as_secs() / 60).ok());
-    let code = i64::from(status.exit_code.unwrap_or(0));
-    let (code, signal) = if code > 128 { (0, code - 128) } else { (code, 0) };
+
     let keys = [
         ("account", json!(spec.project.clone().unwrap_or_default())),
         ("array_job_id", number(Some(job.array.map_or(0, |_| i64::try_from(job.number).unwrap_or(0))))),
@@ -35,8 +67,8 @@ pub fn job(entry: SlurmJobRow<'_>) -> Result<Value, serde_json::Error> {
         ("cpus", count("ncpus")),
         ("current_working_directory", json!(get("workdir"))),
         ("end_time", time(status.ended)),
-        ("exit_code", json!({ "return_code": number(Some(code)), "signal": { "id": number(Some(signal)) } })),
-        ("job_id", json!(job.number)),
+        ("exit_code", exit_code(job)),
+        ("job_id", json!(job.unique_number().unwrap_or(job.number))),
         ("job_state", json!([state(job).0])),
         ("name", json!(spec.name)),
         ("node_count", count("nnodes")),

@@ -1,11 +1,15 @@
 //! `sacct`
 
-use hoist_proto::{clock::Timestamp, spec::Job};
+use hoist_proto::{
+    clock::Timestamp,
+    spec::{Job, JobState},
+};
 
 use super::{
     super::start_time::parse_time_flag,
     fields::{SlurmJobRow, is_in_state, state},
     getopt::{OptionSpec, ParsedOptions},
+    json,
     squeue::{check, matches_job_id, retain},
     table::{self, SlurmColumn},
 };
@@ -39,6 +43,7 @@ const SACCT_OPTIONS: &[OptionSpec] = &[
     ("T", "truncate", false),
     ("e", "helpformat", false),
     ("", "array", false),
+    ("", "json", false),
     ("v", "verbose", false),
 ];
 
@@ -49,12 +54,15 @@ const LONG_FORMAT: &str =
 
 /// Lists current and past jobs.
 pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
-    let options = ParsedOptions::read("sacct", words, SACCT_OPTIONS)?;
+    let mut options = ParsedOptions::read("sacct", words, SACCT_OPTIONS)?;
+    if !options.has("brief") && !options.has("long") {
+        options = options.with_variables(&[("SACCT_FORMAT", "format")]);
+    }
     if let Some(word) = options.rest.first() {
         return Err(Failure::usage(format!("sacct: unexpected argument {word:?}")));
     }
     if options.has("helpformat") {
-        cx.printer.line("JobID JobIDRaw JobName User UID Account Partition State ExitCode Submit Eligible Start End Elapsed ElapsedRaw Timelimit NNodes NCPUS NTasks ReqMem ReqTRES AllocTRES NodeList Priority Reason Restarts WorkDir")?;
+        cx.printer.line("JobID JobIDRaw JobName User UID Account Partition State ExitCode Submit Eligible Start End Elapsed ElapsedRaw Timelimit NNodes NCPUS NTasks ReqMem ReqTRES AllocTRES MaxRSS TotalCPU UserCPU SystemCPU TRESUsageInMax NodeList Priority Reason Restarts WorkDir")?;
         return Ok(Exit::OK);
     }
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
@@ -71,6 +79,14 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         ended && begun && states.as_ref().is_none_or(|states| states.iter().any(|state| is_in_state(job, state)))
     });
     retain(&mut jobs, &options)?;
+    let now = Timestamp::now();
+    if options.has("json") {
+        let jobs: Vec<_> =
+            jobs.iter().map(|job| json::accounted_job(SlurmJobRow { job, waiting: None, now })).collect();
+        cx.printer.line(hoist_toolbox::json::to_string_pretty(&serde_json::json!({ "jobs": jobs }))?)?;
+        return Ok(Exit::OK);
+    }
+    let unit = options.value("units").map(parse_unit).transpose()?;
     let format = match options.value("format") {
         Some(format) => format,
         None if options.has("brief") => BRIEF_FORMAT,
@@ -78,7 +94,6 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         None => DEFAULT_FORMAT,
     };
     let columns = table::parse_field_list(format, '%', 10);
-    let now = Timestamp::now();
     if let Some(first) = jobs.first() {
         check(&columns, SlurmJobRow { job: first, waiting: None, now }, true)?;
     }
@@ -91,8 +106,12 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
             let end = if options.has("parsable") { between } else { "" };
             return format!("{}{end}\n", cells.join(between));
         }
-        let cells: Vec<String> =
-            columns.iter().map(|column| table::line(std::slice::from_ref(column), value)).collect();
+        let cells: Vec<String> = columns
+            .iter()
+            .map(|column| {
+                table::line(std::slice::from_ref(column), |column| marked_if_cut(value(column), column.width))
+            })
+            .collect();
         format!("{} \n", cells.join(" "))
     };
     if !options.has("noheader") {
@@ -109,21 +128,56 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     };
     for job in &jobs {
         let entry = SlurmJobRow { job, waiting: None, now };
+        let value =
+            |column: &SlurmColumn| in_unit(&column.field, entry.get(&column.field, true).unwrap_or_default(), unit);
         if named(job, str::is_empty) {
-            text.push_str(&line(&|column| entry.get(&column.field, true).unwrap_or_default()));
+            text.push_str(&line(&|column| match job.status.cancelled_by {
+                Some(uid) if column.field.eq_ignore_ascii_case("state") && job.status.state == JobState::Cancelled => {
+                    format!("CANCELLED by {uid}")
+                }
+                _ => value(column),
+            }));
         }
         // Slurm lists the script as a separate step.
         let has_script = job.spec.batch.is_some() && job.status.started.is_some();
         if !options.has("allocations") && has_script && named(job, |part| part.is_empty() || part == "batch") {
             text.push_str(&line(&|column| match column.field.to_lowercase().as_str() {
-                "jobid" | "jobidraw" => format!("{}.batch", entry.id()),
+                "jobid" | "jobidraw" => format!("{}.batch", value(column)),
                 "jobname" => "batch".to_owned(),
                 "user" | "uid" | "partition" | "timelimit" | "priority" | "qos" => String::new(),
                 "state" => state(job).0.to_owned(),
-                _ => entry.get(&column.field, true).unwrap_or_default(),
+                _ => value(column),
             }));
         }
     }
     cx.printer.text(text)?;
     Ok(Exit::OK)
+}
+
+/// Shortens a value that is wider than its column, with a plus as its last character.
+fn marked_if_cut(value: String, width: usize) -> String {
+    if width == 0 || value.chars().count() <= width {
+        return value;
+    }
+    value.chars().take(width - 1).chain(['+']).collect()
+}
+
+/// The units of sizes, each 1024 times the one before.
+const SIZE_UNITS: &str = "KMGTP";
+
+fn parse_unit(text: &str) -> Result<usize, Failure> {
+    let unit = SIZE_UNITS.find(&text.to_uppercase()).filter(|_| text.len() == 1);
+    unit.ok_or_else(|| Failure::usage(format!("invalid --units {text:?}: expected K, M, G, T or P")))
+}
+
+/// Converts the value of a field with a size to another unit.
+fn in_unit(field: &str, value: String, unit: Option<usize>) -> String {
+    let convert = || {
+        let to = unit.filter(|_| ["maxrss", "reqmem"].contains(&field.to_lowercase().as_str()))?;
+        let (number, from) = value.split_at_checked(value.len().checked_sub(1)?)?;
+        let number = number.parse::<f64>().ok()? * 1024_f64.powf(SIZE_UNITS.find(from)? as f64 - to as f64);
+        let digits = if number.fract() == 0.0 { 0 } else { 2 };
+        Some(format!("{number:.digits$}{}", &SIZE_UNITS[to..=to]))
+    };
+    convert().unwrap_or(value)
 }

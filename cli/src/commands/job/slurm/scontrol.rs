@@ -1,16 +1,17 @@
-//! `scontrol`: shows jobs, nodes and partitions, and changes jobs.
+//! `scontrol`: shows jobs, nodes and partitions, and changes jobs and nodes.
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobChange, MAX_ARRAY_JOBS, QueueNode, QueueSpec},
+    spec::{Job, JobChange, MAX_ARRAY_JOBS, QueueNode, QueueNodeChange, QueueSpec},
 };
 
 use super::{
-    super::{jobs_named, path, request::time_limit, sbatch, start_time::parse_time_flag},
+    super::{jobs_named, path, request::time_limit, start_time::parse_time_flag, values},
     fields::{SlurmJobRow, format_slurm_duration, state},
     getopt::split,
+    sinfo::gres,
 };
-use crate::{CommandResult, Context, Exit, failure::Failure};
+use crate::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
 
 /// Runs a subcommand.
 pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
@@ -34,7 +35,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
                 lists.join(",")
             };
             let hosts =
-                sbatch::hosts(&list).ok_or_else(|| Failure::usage(format!("invalid list of hosts {list:?}")))?;
+                values::hosts(&list).ok_or_else(|| Failure::usage(format!("invalid list of hosts {list:?}")))?;
             cx.printer.text(hosts.iter().map(|host| format!("{host}\n")).collect::<String>())?;
             Ok(Exit::OK)
         }
@@ -55,6 +56,9 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         ("hold" | "uhold", ids @ [_, ..]) => each(cx, ids, "hold").await,
         ("release", ids @ [_, ..]) => each(cx, ids, "release").await,
         ("requeue", ids @ [_, ..]) => each(cx, ids, "requeue").await,
+        ("update", changes) if changes.iter().any(|word| word.to_lowercase().starts_with("nodename=")) => {
+            update_nodes(cx, changes).await
+        }
         ("update", changes @ [_, ..]) => update(cx, changes).await,
         ("ping", []) => {
             let _: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
@@ -63,7 +67,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         }
         _ => Err(Failure::usage(format!("unsupported command: scontrol {}", words.join(" "))).hint(
             "supported commands: show job, node, partition, hostnames or config; hold, release, requeue, update \
-            JobId=…, ping",
+            JobId=…, update NodeName=…, ping",
         )),
     }
 }
@@ -85,7 +89,7 @@ async fn update(cx: &Context, changes: &[&str]) -> CommandResult {
         match key.to_lowercase().as_str() {
             "jobid" | "job" => job = Some(value.to_owned()),
             "timelimit" => {
-                let time = sbatch::time(value).ok_or_else(|| Failure::usage(format!("invalid TimeLimit={value}")))?;
+                let time = values::time(value).ok_or_else(|| Failure::usage(format!("invalid TimeLimit={value}")))?;
                 change.time_limit = time_limit(Some(&format!("{}s", time.as_secs())))?;
             }
             "priority" => {
@@ -102,9 +106,36 @@ async fn update(cx: &Context, changes: &[&str]) -> CommandResult {
             }
         }
     }
-    let job = job.ok_or_else(|| Failure::usage("scontrol: only jobs can be changed: JobId=NUMBER is missing"))?;
+    let job = job.ok_or_else(|| Failure::usage("scontrol: update needs JobId=NUMBER or NodeName=NAME"))?;
     for id in split(&job) {
         cx.client.post(format!("{}/update", path(&id))).json(&change)?.done().await?;
+    }
+    Ok(Exit::OK)
+}
+
+/// Drains or resumes nodes, with arguments such as `NodeName=g1 State=DRAIN Reason=fan`.
+async fn update_nodes(cx: &Context, changes: &[&str]) -> CommandResult {
+    let (mut nodes, mut paused, mut reason) = (Vec::new(), None, String::new());
+    for word in changes {
+        let (key, value) = word.split_once('=').unwrap_or((word, ""));
+        match (key.to_lowercase().as_str(), value.to_lowercase().as_str()) {
+            ("nodename", _) => {
+                nodes =
+                    values::hosts(value).ok_or_else(|| Failure::usage(format!("invalid list of hosts {value:?}")))?
+            }
+            ("state", "drain") => paused = Some(true),
+            ("state", "resume" | "undrain" | "idle") => paused = Some(false),
+            ("reason", _) => value.clone_into(&mut reason),
+            _ => {
+                return Err(Failure::usage(format!("scontrol: {word} is not supported for a node"))
+                    .hint("use State=DRAIN or State=RESUME, and Reason=TEXT; to stop its jobs too, use hoist node update --availability drain"));
+            }
+        }
+    }
+    let paused = paused.ok_or_else(|| Failure::usage("scontrol: State=DRAIN or State=RESUME is missing"))?;
+    let change = QueueNodeChange { paused, reason };
+    for node in nodes {
+        cx.client.post(format!("/hoist/v1/queue/nodes/{}", path_segment(&node))).json(&change)?.done().await?;
     }
     Ok(Exit::OK)
 }
@@ -161,9 +192,9 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
     let files = |flag: &str| {
         let words = job.spec.container.command.as_deref().unwrap_or_default();
         let pair = words.windows(2).take_while(|pair| pair[0] != "--").find(|pair| pair[0] == flag);
-        pair.map(|pair| pair[1].replace("%j", &job.label()).replace("%A", &job.number.to_string()))
+        pair.map(|pair| pair[1].replace("%j", &job.slurm_id()).replace("%A", &job.number.to_string()))
     };
-    let mut first = vec![("JobId", job.label()), ("JobName", job.spec.name.clone())];
+    let mut first = vec![("JobId", job.slurm_id()), ("JobName", job.spec.name.clone())];
     if let Some(array) = job.array {
         first.splice(1..1, [("ArrayJobId", job.number.to_string()), ("ArrayTaskId", array.index.to_string())]);
     }
@@ -188,7 +219,7 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
         vec![
             ("StartTime", get("start")),
             ("EndTime", get("end")),
-            ("Deadline", job.spec.deadline.map_or("N/A".into(), super::super::start_time::local)),
+            ("Deadline", job.spec.deadline.map_or("N/A".into(), super::fields::local)),
         ],
         vec![("Partition", get("partition"))],
         vec![("NodeList", if job.status.node_names.is_empty() { "(null)".into() } else { get("nodelist") })],
@@ -205,7 +236,7 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
 async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> CommandResult {
     let mut nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     if !names.is_empty() {
-        let wanted = sbatch::hosts(&names.join(",")).unwrap_or_default();
+        let wanted = values::hosts(&names.join(",")).unwrap_or_default();
         if let Some(missing) = wanted.iter().find(|name| !nodes.iter().any(|node| node.name == **name)) {
             return Err(Failure::new(format!("there is no node {missing}")));
         }
@@ -217,21 +248,24 @@ async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> CommandResu
             (true, _, 0) => "IDLE",
             (true, ..) if node.taken_nano_cpus >= node.nano_cpus => "ALLOCATED",
             (true, ..) => "MIXED",
-            (false, true, _) => "IDLE+DRAIN",
+            (false, true, 0) => "IDLE+DRAIN",
+            (false, true, _) => "MIXED+DRAIN",
             (false, false, _) => "DOWN",
         };
-        let devices: Vec<String> = node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect();
         let lines = [
             vec![
                 ("NodeName", node.name.clone()),
                 ("CPUAlloc", cpus(node.taken_nano_cpus)),
                 ("CPUTot", cpus(node.nano_cpus)),
             ],
-            vec![("Gres", if devices.is_empty() { "(null)".into() } else { devices.join(",") })],
+            vec![("Gres", gres(node, false)), ("GresUsed", gres(node, true))],
             vec![("RealMemory", (node.memory >> 20).to_string()), ("AllocMem", (node.taken_memory >> 20).to_string())],
             vec![("State", state.to_owned())],
             vec![("Partitions", node.partitions.join(","))],
         ];
+        let reason =
+            Some(&node.reason).filter(|reason| !reason.is_empty()).map(|reason| vec![("Reason", reason.clone())]);
+        let lines: Vec<_> = lines.into_iter().chain(reason).collect();
         record(&lines, one_line)
     });
     cx.printer.text(text.collect::<String>())?;

@@ -3,7 +3,7 @@
 use hoist_proto::spec::{PartitionSpec, QueueNode, QueueSpec};
 
 use super::{
-    super::{ls::ranges, sbatch::hosts},
+    super::{ls::ranges, values::hosts},
     fields::format_slurm_duration,
     getopt::{OptionSpec, ParsedOptions},
     table::{self, FormatSpecifiers},
@@ -86,7 +86,11 @@ struct PartitionRow<'a> {
 
 /// Lists partitions and nodes.
 pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
-    let options = ParsedOptions::read("sinfo", words, SINFO_OPTIONS)?;
+    let mut options =
+        ParsedOptions::read("sinfo", words, SINFO_OPTIONS)?.with_variables(&[("SINFO_PARTITION", "partition")]);
+    if !["long", "summarize", "list-reasons"].iter().any(|name| options.has(name)) {
+        options = options.with_variables(&[("SINFO_FORMAT", "format")]);
+    }
     let mut nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     let mut rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     if rules.partitions.is_empty() {
@@ -123,7 +127,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     };
     // Nodes are listed separately only if one of the columns can differ between them.
     let has = |fields: &[&str]| columns.iter().any(|column| fields.contains(&column.field.to_lowercase().as_str()));
-    let by_node = options.has("Node") || has(&["nodehost", "cpusstate", "freemem"]);
+    let by_node = options.has("Node") || has(&["nodehost", "cpusstate", "freemem", "gresused", "reason"]);
     let by_state = !options.has("summarize") && has(&["statecompact", "statelong"]);
     let mut text = String::new();
     if !options.has("noheader") {
@@ -141,8 +145,8 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
                 !by_node
                     && (!by_state || state(first) == state(node))
                     && (!has(&["cpus", "memory", "gres", "features"])
-                        || (first.nano_cpus, first.memory, &first.devices, &first.features)
-                            == (node.nano_cpus, node.memory, &node.devices, &node.features))
+                        || (first.nano_cpus, first.memory, gres(first, false), &first.features)
+                            == (node.nano_cpus, node.memory, gres(node, false), &node.features))
             };
             match groups.iter_mut().find(same) {
                 Some(group) => group.nodes.push(node),
@@ -184,10 +188,8 @@ fn value(group: &PartitionRow<'_>, field: &str) -> String {
         }
         "memory" => (node.memory >> 20).to_string(),
         "freemem" => (node.memory.saturating_sub(node.taken_memory) >> 20).to_string(),
-        "gres" => match node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")).collect::<Vec<_>>() {
-            none if none.is_empty() => "(null)".to_owned(),
-            devices => devices.join(","),
-        },
+        "gres" => gres(node, false),
+        "gresused" => gres(node, true),
         "nodeaiot" => {
             let count = |test: fn(&QueueNode) -> bool| group.nodes.iter().filter(|node| test(node)).count();
             let (busy, idle) = (count(|node| node.ready && node.jobs > 0), count(|node| node.ready && node.jobs == 0));
@@ -198,11 +200,19 @@ fn value(group: &PartitionRow<'_>, field: &str) -> String {
             format!("{}/{idle}", group.nodes.iter().filter(|node| node.ready).count() - idle)
         }
         "reason" if node.ready => "none".to_owned(),
+        "reason" if !node.reason.is_empty() => node.reason.clone(),
         "reason" => if node.drained { "drained" } else { "not connected" }.to_owned(),
         "features" | "featuresact" if node.features.is_empty() => "(null)".to_owned(),
         "features" | "featuresact" => node.features.join(","),
         _ => "N/A".to_owned(),
     }
+}
+
+/// Lists a node's devices, or those that are in use, as `--gres` requests them.
+pub fn gres(node: &QueueNode, used: bool) -> String {
+    let counts =
+        node.gres.iter().map(|(name, counts)| format!("{name}:{}", if used { counts.used } else { counts.total }));
+    if node.gres.is_empty() { "(null)".to_owned() } else { counts.collect::<Vec<_>>().join(",") }
 }
 
 /// Combines names, such as `gpu[1-3],login`.

@@ -6,8 +6,8 @@ use hoist_proto::{
 };
 
 use super::{
-    super::{ls::ranges, sbatch::hosts, start_time::local},
-    fields::{SlurmJobRow, is_in_state},
+    super::{ls::ranges, values::hosts},
+    fields::{SlurmJobRow, is_in_state, local},
     getopt::{OptionSpec, ParsedOptions},
     json,
     table::{self, FormatSpecifiers, SlurmColumn},
@@ -38,11 +38,12 @@ const SQUEUE_OPTIONS: &[OptionSpec] = &[
     ("", "noconvert", false),
     ("", "json", false),
     ("i", "iterate", true),
+    ("", "only-job-state", false),
 ];
 
 const SQUEUE_SPECIFIERS: FormatSpecifiers = &[
     ('i', "jobid", "JOBID"),
-    ('A', "jobid", "JOBID"),
+    ('A', "jobidraw", "JOBID"),
     ('F', "arrayjobid", "ARRAY_JOB_ID"),
     ('K', "arraytaskid", "ARRAY_TASK_ID"),
     ('j', "name", "NAME"),
@@ -83,7 +84,7 @@ const SQUEUE_SPECIFIERS: FormatSpecifiers = &[
     ('H', "sockets", "SOCKETS_PER_NODE"),
     ('I', "cores", "CORES_PER_SOCKET"),
     ('J', "threads", "THREADS_PER_CORE"),
-    ('n', "reqnodes", "REQ_NODES"),
+    ('n', "requestednodes", "REQ_NODES"),
     ('O', "contiguous", "CONTIGUOUS"),
     ('w', "wckey", "WCKEY"),
     ('W', "licenses", "LICENSES"),
@@ -94,13 +95,26 @@ const SQUEUE_SPECIFIERS: FormatSpecifiers = &[
     ('z', "sct", "S:C:T"),
 ];
 
+const SQUEUE_VARIABLES: [(&str, &str); 5] = [
+    ("SQUEUE_ACCOUNT", "account"),
+    ("SQUEUE_NAMES", "name"),
+    ("SQUEUE_PARTITION", "partition"),
+    ("SQUEUE_STATES", "states"),
+    ("SQUEUE_USERS", "user"),
+];
+const SQUEUE_FORMAT_VARIABLES: [(&str, &str); 2] = [("SQUEUE_FORMAT", "format"), ("SQUEUE_FORMAT2", "Format")];
+
+const STATE_FORMAT: &str = "%.18i %.2t";
 const DEFAULT_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
 const LONG_FORMAT: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
 const START_TIME_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %R";
 
 /// Lists jobs: once, or every few seconds until interrupted.
 pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
-    let options = ParsedOptions::read("squeue", words, SQUEUE_OPTIONS)?;
+    let mut options = ParsedOptions::read("squeue", words, SQUEUE_OPTIONS)?.with_variables(&SQUEUE_VARIABLES);
+    if !["format", "Format", "long", "start", "only-job-state"].iter().any(|name| options.has(name)) {
+        options = options.with_variables(&SQUEUE_FORMAT_VARIABLES);
+    }
     let Some(every) = options.value("iterate") else { return list(cx, &options).await };
     let seconds = every.parse().ok().filter(|seconds| *seconds > 0);
     let seconds = seconds.ok_or_else(|| Failure::usage(format!("invalid --iterate {every:?}: expected seconds")))?;
@@ -113,6 +127,12 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
 
 async fn list(cx: &Context, options: &ParsedOptions) -> CommandResult {
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", options.has("me")).read().await?;
+    // Scripts wait for a job's end by this error. Slurm only reports it for a single job.
+    if let Some([id]) = options.list("jobs").as_deref()
+        && !jobs.iter().any(|job| matches_job_id(job, id))
+    {
+        return Err(Failure::new(format!("Invalid job id specified: there is no job {id}")));
+    }
     let states = options.list("states").or(options.list("state"));
     jobs.retain(|job| match &states {
         Some(states) => states.iter().any(|state| is_in_state(job, state)),
@@ -133,6 +153,9 @@ async fn list(cx: &Context, options: &ParsedOptions) -> CommandResult {
             columns
         }
         (None, Some(format)) => table::parse_specifiers("squeue", format, SQUEUE_SPECIFIERS)?,
+        (None, None) if options.has("only-job-state") => {
+            table::parse_specifiers("squeue", STATE_FORMAT, SQUEUE_SPECIFIERS)?
+        }
         (None, None) if options.has("long") => table::parse_specifiers("squeue", LONG_FORMAT, SQUEUE_SPECIFIERS)?,
         (None, None) if options.has("start") => {
             table::parse_specifiers("squeue", START_TIME_FORMAT, SQUEUE_SPECIFIERS)?
@@ -192,7 +215,7 @@ pub fn retain(jobs: &mut Vec<Job>, options: &ParsedOptions) -> Result<(), Failur
 /// `12.batch` a step of a job.
 pub fn matches_job_id(job: &Job, id: &str) -> bool {
     let id = id.split('.').next().unwrap_or(id);
-    if id == job.number.to_string() || id == job.label() {
+    if id == job.number.to_string() || id == job.label() || id == job.slurm_id() {
         return true;
     }
     let some = id.split_once('_').filter(|(number, _)| *number == job.number.to_string());

@@ -1,0 +1,84 @@
+//! Validation of the queue's rules.
+
+use std::collections::BTreeSet;
+
+use hoist_proto::{protocol::Protocol, spec::QueueSpec};
+use hoist_store::Tables;
+
+use super::{JobRequestError, check::constraints, site};
+use crate::protocol_version;
+
+pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), JobRequestError> {
+    let mut names = BTreeSet::new();
+    for partition in &spec.partitions {
+        if partition.name.is_empty() || !names.insert(&partition.name) {
+            return Err(JobRequestError::invalid(format!("partition {:?} needs a unique name", partition.name)));
+        }
+        constraints(&partition.constraints)?;
+        site::check_partition(partition)
+            .map_err(|why| JobRequestError::invalid(format!("partition {}: {why}", partition.name)))?;
+        if partition.idle_percent.is_some() != partition.idle_minutes.is_some() {
+            return Err(JobRequestError::invalid(format!(
+                "partition {}: idle_percent and idle_minutes must both be set",
+                partition.name
+            )));
+        }
+        if partition.idle_percent.is_some_and(|percent| percent == 0 || percent > 100) {
+            return Err(JobRequestError::invalid(format!(
+                "partition {}: idle_percent must be from 1 to 100",
+                partition.name
+            )));
+        }
+    }
+    for reservation in &spec.reservations {
+        constraints(&reservation.constraints)?;
+        if reservation.from >= reservation.until {
+            return Err(JobRequestError::invalid(format!("reservation {:?} ends before it begins", reservation.name)));
+        }
+    }
+    check_accounts(spec).map_err(JobRequestError::invalid)
+}
+
+/// Refuses settings that belong to the other kind of account, and default projects that their users may not charge.
+fn check_accounts(spec: &QueueSpec) -> Result<(), String> {
+    for (name, user) in &spec.users {
+        if user.members.is_some() {
+            return Err(format!("user {name}: only projects have members"));
+        }
+        let is_refused = |project: &&String| !spec.project(project).admits(name);
+        if let Some(project) = user.project.as_ref().filter(is_refused) {
+            return Err(format!("user {name} is not a member of their default project {project}"));
+        }
+    }
+    for (name, project) in &spec.projects {
+        if project.project.is_some() || project.max_priority.is_some() {
+            return Err(format!("project {name}: only users have project and max_priority"));
+        }
+        if name == QueueSpec::EVERYONE && project.members.is_some() {
+            return Err(format!("project {name:?} has the defaults of all projects, and cannot have members"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses rules that some of the managers would not understand.
+pub(crate) fn check_rules_are_supported(tables: &Tables, spec: &QueueSpec) -> Result<(), JobRequestError> {
+    let has_defaults = spec.partitions.iter().any(site::has_site_settings);
+    let has_members = spec.projects.values().any(|project| project.members.is_some());
+    let has_user_settings = spec.users.values().any(|user| user.project.is_some() || user.max_priority.is_some());
+    let features = [
+        (spec.workers, Protocol::QUEUE_ACCESS_RULES, "workers: true"),
+        (spec.max_priority.is_some(), Protocol::QUEUE_ACCESS_RULES, "max_priority"),
+        (spec.unprivileged, Protocol::RUN_AS, "unprivileged: true"),
+        (spec.node_grace_seconds.is_some(), Protocol::NODE_GRACE, "node_grace_seconds"),
+        (spec.max_array.is_some(), Protocol::QUEUE_SIZE_LIMITS, "max_array"),
+        (spec.max_tasks.is_some(), Protocol::QUEUE_SIZE_LIMITS, "max_tasks"),
+        (has_defaults, Protocol::LAB_RULES, "a partition with defaults for its jobs"),
+        (has_members, Protocol::LAB_RULES, "a project with members"),
+        (has_user_settings, Protocol::LAB_RULES, "a user's project or max_priority"),
+    ];
+    for (_, needed, what) in features.into_iter().filter(|(is_used, ..)| *is_used) {
+        protocol_version::require(tables, needed, what).map_err(JobRequestError::Precondition)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! The rules of the job queue: partitions, quotas and reservations.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The queue's rules, as set by its admins.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct QueueSpec {
+    /// The first partition is the default; an empty list means one partition of all nodes.
+    pub partitions: Vec<PartitionSpec>,
+    pub users: BTreeMap<String, AccountSpec>,
+    pub projects: BTreeMap<String, AccountSpec>,
+    pub reservations: Vec<ReservationSpec>,
+    /// The half-life of recorded usage, in hours.
+    pub half_life_hours: u32,
+    /// A waiting job gains one step of priority per this many hours; 0 means never.
+    pub aging_hours: u32,
+    /// Ended jobs are removed after this many hours.
+    pub keep_hours: u32,
+    /// How long a job's node may be down before the job's other tasks are stopped; `None` means five minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_grace_seconds: Option<u32>,
+    /// Users with all rights, in addition to root.
+    pub admins: Vec<String>,
+    /// The highest priority that users who are not admins can give their jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_priority: Option<i32>,
+    /// Maximum number of jobs in an array, and of tasks in a job; `None` means the cluster's limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_array: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_tasks: Option<u32>,
+    /// Users on workers can use the queue like those on managers. The managers trust a worker to say which user is
+    /// asking.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub workers: bool,
+    /// Unprivileged users can submit jobs, which run with their own rights.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unprivileged: bool,
+}
+
+impl Default for QueueSpec {
+    fn default() -> Self {
+        Self {
+            partitions: Vec::new(),
+            users: BTreeMap::new(),
+            projects: BTreeMap::new(),
+            reservations: Vec::new(),
+            half_life_hours: 7 * 24,
+            aging_hours: 24,
+            keep_hours: 7 * 24,
+            node_grace_seconds: None,
+            admins: Vec::new(),
+            max_priority: None,
+            max_array: None,
+            max_tasks: None,
+            workers: false,
+            unprivileged: false,
+        }
+    }
+}
+
+impl QueueSpec {
+    /// The name of the entry in `users` or `projects` whose settings apply to all that do not have their own.
+    pub const EVERYONE: &str = "*";
+
+    /// Returns the settings that apply to a user. An entry named `default` means the same as [`Self::EVERYONE`].
+    pub fn user(&self, name: &str) -> AccountSpec {
+        let defaults = self.users.get(Self::EVERYONE).or_else(|| self.users.get("default"));
+        AccountSpec::combine(self.users.get(name), defaults)
+    }
+
+    /// Returns the settings that apply to a project.
+    pub fn project(&self, name: &str) -> AccountSpec {
+        AccountSpec::combine(self.projects.get(name), self.projects.get(Self::EVERYONE))
+    }
+
+    /// Returns the projects that the rules name and that a user may charge.
+    pub fn projects_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a str> {
+        let named = self.projects.iter().filter(|(name, _)| *name != Self::EVERYONE);
+        named.filter(move |(_, project)| project.admits(user)).map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the partition with this name; without a name, the default one.
+    pub fn partition(&self, name: Option<&str>) -> Option<&PartitionSpec> {
+        self.partitions.iter().find(|partition| name.is_none_or(|name| partition.name == name))
+    }
+}
+
+/// A group of nodes with separate rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PartitionSpec {
+    pub name: String,
+    /// The partition contains the nodes that meet all of these constraints; an empty list means every node.
+    pub constraints: Vec<String>,
+    pub default_time_hours: Option<u32>,
+    pub max_time_hours: Option<u32>,
+    /// Running jobs are preempted and requeued for jobs of higher priority.
+    pub preempt: bool,
+    /// A job is warned if its devices are busy less than this percentage of the time for `idle_minutes`.
+    pub idle_percent: Option<u32>,
+    pub idle_minutes: Option<u32>,
+    /// Minutes that a job has after the idle warning to start using its devices.
+    pub idle_grace_minutes: Option<u32>,
+    /// The action for a job that is still idle after the grace period.
+    pub idle_action: IdleAction,
+    /// Users and projects that can use the partition; if both lists are empty, everyone can.
+    pub users: Vec<String>,
+    pub projects: Vec<String>,
+    /// The image of scripts that name none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// Scripts may run on the node's own files, and do so unless they or the partition name an image.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub node_files: bool,
+    /// Directories of the node that every job gets: `SOURCE[:TARGET][:ro]`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<String>,
+    /// Variables of every job that does not set them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub environment: BTreeMap<String, String>,
+    /// The network of Slurm scripts that choose none; `None` is the node's for a script on one node or on the node's
+    /// files, and a private one for others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network: Option<ScriptNetwork>,
+    /// The memory of jobs that request none, such as `4g`: for each GPU if they have any, otherwise for each CPU.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_per_cpu: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_per_gpu: Option<String>,
+    /// The CPUs of jobs that request GPUs but no CPUs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpus_per_gpu: Option<u32>,
+}
+
+/// The network in which a Slurm script runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ScriptNetwork {
+    /// The node's own, with its host name and addresses.
+    Host,
+    /// One that only the job's containers share.
+    Private,
+}
+
+/// The consequence for a job that does not use its devices.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IdleAction {
+    #[default]
+    End,
+    /// The job goes back into the queue.
+    Requeue,
+    /// The job is only warned.
+    Warn,
+}
+
+/// Fair share and limits of a user or project.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AccountSpec {
+    /// Weight in the fair share; `None` means 1.
+    pub share: Option<u32>,
+    pub devices: Option<u32>,
+    pub jobs: Option<u32>,
+    pub device_hours: Option<f64>,
+    /// For a user: the project of jobs that name none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+    /// For a user: replaces the queue's `max_priority`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_priority: Option<i32>,
+    /// For a project: the users who may charge it; `None` means everyone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub members: Option<Vec<String>>,
+}
+
+impl AccountSpec {
+    fn combine(own: Option<&Self>, defaults: Option<&Self>) -> Self {
+        let (own, defaults) = (own.cloned().unwrap_or_default(), defaults.cloned().unwrap_or_default());
+        Self {
+            share: own.share.or(defaults.share),
+            devices: own.devices.or(defaults.devices),
+            jobs: own.jobs.or(defaults.jobs),
+            device_hours: own.device_hours.or(defaults.device_hours),
+            project: own.project.or(defaults.project),
+            max_priority: own.max_priority.or(defaults.max_priority),
+            members: own.members,
+        }
+    }
+
+    /// Returns whether a user may charge this project.
+    pub fn admits(&self, user: &str) -> bool {
+        self.members.as_ref().is_none_or(|members| members.iter().any(|member| member == user))
+    }
+}
+
+/// Nodes that are reserved for some time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReservationSpec {
+    pub name: String,
+    /// The reservation contains the nodes that meet all of these constraints.
+    pub constraints: Vec<String>,
+    pub from: Timestamp,
+    pub until: Timestamp,
+    #[serde(default)]
+    pub users: Vec<String>,
+    #[serde(default)]
+    pub projects: Vec<String>,
+}

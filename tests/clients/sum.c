@@ -1,0 +1,20 @@
+// Adds up the ranks of all tasks, and counts those on the first task's machine. With an argument, the last task aborts.
+#include <mpi.h>
+#include <stdio.h>
+
+int main(int count, char **arguments) {
+  int rank, size, sum = 0, neighbours, sent[64], received[64];
+  MPI_Comm machine;
+  MPI_Init(&count, &arguments);
+  MPI_Comm_rank(MPI_COMM_WORLD, &rank);
+  MPI_Comm_size(MPI_COMM_WORLD, &size);
+  if (count > 1 && rank == size - 1) MPI_Abort(MPI_COMM_WORLD, 7);
+  // Every task talks to every other one, which needs the addresses of all of them.
+  for (int task = 0; task < size; task++) sent[task] = rank;
+  MPI_Alltoall(sent, 1, MPI_INT, received, 1, MPI_INT, MPI_COMM_WORLD);
+  for (int task = 0; task < size; task++) sum += received[task];
+  MPI_Comm_split_type(MPI_COMM_WORLD, MPI_COMM_TYPE_SHARED, 0, MPI_INFO_NULL, &machine);
+  MPI_Comm_size(machine, &neighbours);
+  if (rank == 0) printf("%d tasks, %d here, sum %d\n", size, neighbours, sum);
+  MPI_Finalize();
+}
