@@ -156,30 +156,33 @@ async fn serve(
         docker_socket::provide(socket);
     }
     let metrics = metrics::MetricsListener::bind(settings).await?;
-    let rooms = tokio::select! {
-        rooms = build::build(settings, roots, sockets.api.clone(), stop.clone()) => rooms?,
+    let components = tokio::select! {
+        components = build::build(settings, roots, sockets.api.clone(), stop.clone()) => components?,
         () = stop.cancelled() => return Ok(()),
     };
-    let router = hoist_api::router(rooms.state.clone());
-    rooms.state.member.set_node_api(hoist_api::node_api(router.clone()));
+    let router = hoist_api::router(components.state.clone());
+    components.state.member.set_node_api(hoist_api::node_api(router.clone()));
     // The value was not set before, so setting it cannot fail.
-    let _ =
-        rooms.state.dashboard.set(Arc::new(hoist_dashboard::DashboardServer::new(rooms.state.clone(), router.clone())));
+    let _ = components
+        .state
+        .dashboard
+        .set(Arc::new(hoist_dashboard::DashboardServer::new(components.state.clone(), router.clone())));
+    components.state.tasks.spawn(hoist_automation::run(components.state.clone()));
     let mut servers = tokio::task::JoinSet::new();
     if let Some(listener) = metrics {
-        servers.spawn_on(listener.serve(rooms.state.clone(), stop.clone()), requests);
+        servers.spawn_on(listener.serve(components.state.clone(), stop.clone()), requests);
     }
     for listener in listeners {
         servers.spawn_on(hoist_api::serve(listener, router.clone(), stop.clone()), requests);
     }
-    let measuring = tokio::spawn(measure(rooms.state.engine.devices().clone()));
-    let reloading = tokio::spawn(reload::on_hangup(flags, settings.clone(), rooms.state.clone(), hangups));
+    let measuring = tokio::spawn(measure(components.state.engine.devices().clone()));
+    let reloading = tokio::spawn(reload::on_hangup(flags, settings.clone(), components.state.clone(), hangups));
     let giving_back = tokio::spawn(give_memory_back());
     names::take_over(&roots.run);
     ready.ready();
     service::notify_state("READY=1");
     tracing::info!(run_root = %roots.run.display(), data_root = %roots.data.display(), "the daemon is ready");
-    let result = rooms.run_until(stop.clone(), &roots.run, job).await;
+    let result = components.run_until(stop.clone(), &roots.run, job).await;
     reloading.abort();
     measuring.abort();
     giving_back.abort();

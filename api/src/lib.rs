@@ -42,6 +42,8 @@ pub use docker::auth;
 pub use docker::images::users as used_by;
 pub use docker::services::list::status as service_status;
 pub use hoist::dashboard::DashboardControl;
+pub use hoist::distribution::{fetch_on, with_address};
+pub use hoist::node_reports::{condition_of, cpu_of};
 pub use proxy::RemoteExecs;
 pub use routes::router;
 pub use serve::{ApiListener, serve};

@@ -14,12 +14,8 @@ use axum::{
 use hoist_cluster::ImageLookupResponse;
 use hoist_image::ImageStore;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
-use tokio_util::io::ReaderStream;
 
 use super::error::ApiError;
-
-const BLOB_CHUNK_BYTES: usize = 256 << 10;
 
 /// Returns the routes for connections from other nodes.
 pub fn router(images: ImageStore) -> Router {
@@ -62,7 +58,7 @@ async fn serve(
     }
 }
 
-/// Returns a blob, starting where an interrupted transfer stopped.
+/// Returns a blob, even if it is still downloading, starting where an interrupted transfer stopped.
 async fn blob(images: &ImageStore, digest: &str, headers: &HeaderMap) -> Result<Response, ApiError> {
     let blob = images.peer_blob(digest)?;
     let range = headers.get(header::RANGE).and_then(|value| value.to_str().ok());
@@ -72,20 +68,9 @@ async fn blob(images: &ImageStore, digest: &str, headers: &HeaderMap) -> Result<
     if start > size {
         return Ok(StatusCode::RANGE_NOT_SATISFIABLE.into_response());
     }
-    let lost = |error: std::io::Error| ApiError::internal(format!("cannot read the blob {digest}: {error}"));
-    let mut file = tokio::fs::File::from_std(blob.file.try_clone().map_err(lost)?);
-    file.seek(std::io::SeekFrom::Start(start)).await.map_err(lost)?;
     let left = size - start;
-    let mut parts = ReaderStream::with_capacity(file.take(left), BLOB_CHUNK_BYTES);
-    let body = async_stream::stream! {
-        // Keep the blob until it is sent.
-        let _kept = blob;
-        while let Some(part) = futures_util::StreamExt::next(&mut parts).await {
-            yield part;
-        }
-    };
     let status = if from.is_some() { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
-    let mut response = (status, Body::from_stream(body)).into_response();
+    let mut response = (status, Body::from_stream(blob.read(start))).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_LENGTH, left.into());
     if from.is_some() {

@@ -106,7 +106,10 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
         Ok(cli) => cli,
         Err(error) => return usage(&error, printer),
     };
-    let Cli { global, command } = cli;
+    let Cli { mut global, command } = cli;
+    if !contexts::is_explicit(&choice(&global)) {
+        global.context = commands::project_context(&command);
+    }
     match command {
         Command::Daemon(flags) => commands::daemon::run(daemon, *flags, printer),
         Command::Context { command } => commands::context::run(

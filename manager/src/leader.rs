@@ -67,6 +67,19 @@ impl Leadership {
         let _ = self.token.subscribe().wait_for(Option::is_some).await;
     }
 
+    /// Waits until this manager is the leader; returns a token that is cancelled when it no longer is.
+    #[hoist_toolbox::boxed]
+    pub async fn next_term(&self) -> CancellationToken {
+        let mut tokens = self.token.subscribe();
+        loop {
+            if let Some(token) = tokens.borrow_and_update().clone().filter(|token| !token.is_cancelled()) {
+                return token;
+            }
+            // The sender lives as long as `self`.
+            let _ = tokens.changed().await;
+        }
+    }
+
     /// Returns true when this manager, leader or not, has applied everything that was acknowledged before the call.
     /// Returns false if no leader could confirm that, in which case its state may be out of date.
     #[hoist_toolbox::boxed]

@@ -133,6 +133,12 @@ impl Member {
         None
     }
 
+    /// Returns another node as a source of images, unless this node is not in a cluster.
+    pub fn image_peer(&self, node: &NodeId, address: &str) -> Option<ImagePeer> {
+        let socket = self.now().place?.images.socket(node, address).ok()?;
+        Some(ImagePeer { name: node.to_string(), socket })
+    }
+
     /// Finds the image that a name refers to on another node.
     ///
     /// # Errors

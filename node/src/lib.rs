@@ -30,7 +30,8 @@ use hoist_manager::{
     control::{ControlApi, ImageSource},
 };
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol, spec::Role, wire::ManagerAddress};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 pub use change::{SwarmInitOptions, SwarmJoinOptions};
 pub use error::MemberError;
@@ -67,6 +68,8 @@ pub struct Member {
 struct MemberInner {
     parts: NodeDependencies,
     now: RwLock<MemberSnapshot>,
+    /// Notified whenever `now` is replaced.
+    changed: Notify,
     wishes: mpsc::Sender<MembershipCommand>,
     /// The API, for requests that arrive through the cluster.
     api: OnceLock<Arc<dyn NodeApi>>,
@@ -127,11 +130,29 @@ impl Member {
 
     fn set(&self, now: MemberSnapshot) {
         *self.inner.now.write().unwrap_or_else(PoisonError::into_inner) = now;
+        self.inner.changed.notify_waiters();
     }
 
     /// Returns the control plane, if this node has one: on its own, or as a manager.
     pub fn control(&self) -> Option<ControlApi> {
         self.now().control
+    }
+
+    /// Waits until this node leads, alone or in a cluster. Returns its control plane, and a token that is cancelled when
+    /// that ends.
+    #[hoist_toolbox::boxed]
+    pub async fn next_term(&self) -> (ControlApi, CancellationToken) {
+        loop {
+            let changed = self.inner.changed.notified();
+            let MemberSnapshot { control: Some(control), leadership: Some(leadership), .. } = self.now() else {
+                changed.await;
+                continue;
+            };
+            tokio::select! {
+                term = leadership.next_term() => return (control, term),
+                () = changed => {}
+            }
+        }
     }
 
     /// Returns whether this node is part of a cluster that others can join, even if it is still the only node.

@@ -31,7 +31,14 @@ impl Supervisor {
     pub async fn start(parts: NodeDependencies) -> Result<Self, MemberError> {
         let (sender, wishes) = mpsc::channel(8);
         let lock = Autolock::new(parts.data_root.join("cluster"));
-        let inner = MemberInner { parts, now: RwLock::default(), wishes: sender.clone(), api: OnceLock::new(), lock };
+        let inner = MemberInner {
+            parts,
+            now: RwLock::default(),
+            changed: tokio::sync::Notify::new(),
+            wishes: sender.clone(),
+            api: OnceLock::new(),
+            lock,
+        };
         let member = Member { inner: Arc::new(inner) };
         let mut supervisor = Self { member, running: None, wishes, sender };
         match supervisor.start_node().await {

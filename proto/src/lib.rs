@@ -4,6 +4,7 @@
 //! - [`unit`]: byte sizes and durations in Docker's and Go's formats.
 //! - [`label`]: labels that identify what a container, network or volume belongs to.
 //! - [`clock`]: the only access to the wall clock.
+//! - [`cron`]: schedules in the syntax of cron.
 //! - [`protocol`]: the version of the protocol, and the features that came with each version.
 //! - [`signal`]: parses signals by name and number.
 //! - [`text`]: immutable texts that records share.
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod clock;
+pub mod cron;
 pub mod id;
 pub mod label;
 pub mod protocol;

@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(8);
+    pub const NEWEST: Self = Self(9);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -40,6 +40,9 @@ impl Protocol {
     /// The first version in which the queue's rules have defaults and members, and in which jobs can submit jobs, run
     /// on their nodes' own files, and have a node for each task. Nodes with an older version do not run the last two.
     pub const LAB_RULES: Self = Self(8);
+    /// The first version with revisions of projects, notifications, and services that have files of their project,
+    /// probes, automatic updates or autoscaling.
+    pub const RELEASES: Self = Self(9);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -97,8 +100,8 @@ mod tests {
     fn unsupported_version_is_rejected_with_supported_range() {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
-            Protocol::try_supported(9).unwrap_err().to_string(),
-            "version 9 of the cluster's protocol is not supported by this binary: expected 1 to 8"
+            Protocol::try_supported(99).unwrap_err().to_string(),
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 9"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

@@ -77,6 +77,7 @@ pub async fn build(
     }
     options.runtimes = settings.runtimes();
     options.devices = settings.devices()?;
+    options.image_keep_free = settings.image_keep_free()?;
     let engine = Engine::open(options).await.map_err(DaemonError::part("cannot start the engine"))?;
     tracing::debug!("opened the engine");
     let running = engine.list(ContainerListOptions::default()).await.unwrap_or_default();

@@ -42,6 +42,7 @@ pub const SUPPORTED_KEYS: &[&str] = &[
     "host-gateway-ips",
     "hosts",
     "icc",
+    "image-keep-free",
     "init",
     "insecure-registries",
     "ip",

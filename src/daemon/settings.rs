@@ -86,6 +86,8 @@ pub struct DaemonSettings {
     pub oom_score_adjust: Option<i32>,
     pub swarm_default_advertise_addr: Option<String>,
     pub userland_proxy: Option<bool>,
+    /// A percentage of the disk, such as `15%`.
+    pub image_keep_free: Option<String>,
     pub max_concurrent_downloads: Option<usize>,
     pub max_concurrent_uploads: Option<usize>,
     pub max_download_attempts: Option<u32>,
@@ -205,11 +207,20 @@ impl DaemonSettings {
         Ok(settings)
     }
 
+    /// Returns the percentage of the disk that images of tasks must leave free.
+    pub fn image_keep_free(&self) -> Result<Option<u8>, DaemonError> {
+        let Some(text) = &self.image_keep_free else { return Ok(None) };
+        let percent =
+            text.strip_suffix('%').and_then(|number| number.trim().parse().ok()).filter(|percent| *percent < 100);
+        percent.map(Some).ok_or_else(|| invalid_setting("image-keep-free", text, "expected a percentage such as 15%"))
+    }
+
     fn check(&self) -> Result<(), DaemonError> {
         self.address_pools()?;
         self.defaults()?.check().map_err(DaemonError::part("invalid defaults for containers"))?;
         self.runtimes().check().map_err(DaemonError::part("invalid OCI runtimes"))?;
         self.devices()?;
+        self.image_keep_free()?;
         for label in &self.labels {
             if !label.contains('=') {
                 return Err(invalid_setting("label", label, "expected KEY=VALUE"));

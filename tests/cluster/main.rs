@@ -4,16 +4,21 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod automatic_updates;
 mod faults;
 mod gpu_lab;
+mod image_distribution;
 mod images;
 mod job_users;
 mod jobs;
 mod lab;
 mod lost_nodes;
 mod membership;
+mod notifications;
 mod operator;
 mod overlay;
+mod probes;
+mod project_files;
 mod recovery;
 mod releases;
 mod service_updates;

@@ -30,7 +30,7 @@ fn a_release_that_restarts_in_place_is_rolled_back() {
 }
 
 #[test]
-fn the_previous_release_is_kept_and_earlier_ones_are_collected() {
+fn three_releases_are_kept_and_earlier_ones_are_collected() {
     let shop = ShopLab::new(1, 1);
     let file = "
 services:
@@ -45,9 +45,9 @@ secrets: {release: {file: release}}
         shop.m1("up -d --build").ok();
         shop.m1("image inspect -f {{.Id}} shop-web").ok().trim().to_owned()
     };
-    let images = ["1", "2", "3"].map(release);
+    let images = ["0", "1", "2", "3"].map(release);
     for node in ["m1", "w1"] {
-        assert!(until(|| shop.at(node, &format!("image inspect {}", images[0])).code != 0), "{node} keeps release 1");
+        assert!(until(|| shop.at(node, &format!("image inspect {}", images[0])).code != 0), "{node} keeps release 0");
         shop.at(node, "system prune -af").ok();
     }
     shop.m1("service rollback -q shop_web").ok();
@@ -56,7 +56,7 @@ secrets: {release: {file: release}}
     let tasks = shop.m1("service ps -q -f desired-state=running shop_web").ok();
     for node in ["m1", "w1"] {
         shop.at(node, "container prune -f").ok();
-        shop.at(node, &format!("image rm -f {}", images[2])).ok();
+        shop.at(node, &format!("image rm -f {}", images[3])).ok();
     }
     assert!(shop.m1("service rollback -q shop_web").fails(1).contains("no node has its previous image"));
     assert_eq!(shop.m1("service ps -q -f desired-state=running shop_web").ok(), tasks);

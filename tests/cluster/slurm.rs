@@ -307,8 +307,8 @@ fn slurm_options_are_applied_ignored_or_refused() {
         let done = submit(option);
         assert_eq!(done.code, 0, "{option}: {}", done.stderr);
     }
-    let told = submit("--mail-type=END --wckey=x").stderr;
-    assert!(told.contains("ignoring options") && told.contains("--mail-type, --wckey"), "{told}");
+    let told = submit("--mail-type=END,REQUEUE --wckey=x").stderr;
+    assert!(told.contains("ignoring options") && told.contains("--mail-type=REQUEUE, --wckey"), "{told}");
     for (option, words) in [
         ("--licenses=matlab", "--licenses is not supported"),
         ("--constraint=a|b&c", "expected features"),

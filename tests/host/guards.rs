@@ -128,6 +128,31 @@ impl SmallDiskHost {
 }
 
 #[test]
+fn images_of_jobs_pass_through_a_disk_that_holds_few_of_them() {
+    let SmallDiskHost(mut host) = SmallDiskHost::new();
+    let registry = host.registry();
+    let config = host.write("daemon.json", r#"{"image-keep-free": "30%"}"#);
+    host.restart_with(&["--config-file", config.to_str().unwrap()]);
+    // Each takes about 9 MB, compressed and unpacked.
+    for number in 0..15 {
+        let image = format!("{registry}/app:{number}");
+        let publish = format!(
+            "head -c 3000000 /dev/urandom >noise; cp busybox.tar layer.tar; tar rf layer.tar noise
+             skopeo copy -q --dest-tls-verify=false tarball:layer.tar docker://{image}"
+        );
+        host.other("sh", &["-ec", &publish]).ok();
+        match number {
+            0 => drop(host.hoist(&["pull", "-q", &image]).ok()),
+            1 => drop(host.hoist(&["job", "submit", "--init", "--cpus=0.1", &image, "sleep", "1000"]).ok()),
+            _ => assert_eq!(host.hoist(&["job", "run", "--cpus=0.1", &image, "echo", "done"]).ok(), "done\n"),
+        }
+    }
+    let has = |number: u32| host.hoist(&["image", "inspect", &format!("{registry}/app:{number}")]).code == 0;
+    assert_eq!([0, 1, 2, 14].map(has), [true, true, false, true], "pulled by a user, in use, oldest, newest");
+    assert_eq!(host.hoist(&["job", "logs", "2"]).ok(), "done\n");
+}
+
+#[test]
 fn full_disk_can_be_freed_with_hoist_commands() {
     let mut small = SmallDiskHost::new();
     let project = small

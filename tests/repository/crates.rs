@@ -103,6 +103,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-device",
         ],
     ),
+    ("hoist-automation", &["hoist-api", "hoist-proto", "hoist-manager", "hoist-store", "hoist-image"]),
     ("hoist-args", &["hoist-proto"]),
     // The command line knows the API's types, but not the server.
     ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),

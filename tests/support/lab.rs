@@ -1,12 +1,16 @@
 //! A lab for one test: machines in network namespaces, controlled with `hoist lab` and removed at the end.
 
 use std::{
+    net::TcpListener,
     path::Path,
     process::{Child, Command},
     thread,
 };
 
 use super::{CommandOutput, HOIST, namespace, run};
+
+/// The address at which the machines reach the servers of the test.
+pub const LAB_HOST: &str = "10.213.0.254";
 
 /// A lab in its own directory; its outside is a separate network namespace.
 pub struct TestLab {
@@ -17,10 +21,32 @@ pub struct TestLab {
 impl TestLab {
     /// Runs `hoist lab up` with these flags.
     pub fn up(flags: &[&str]) -> Self {
-        let root = tempfile::Builder::new().prefix("hl-").tempdir().expect("a temporary directory");
-        let lab = Self { root, outside: namespace() };
+        let lab = Self::empty();
         lab.lab(&[&["up"], flags].concat()).ok();
         lab
+    }
+
+    /// Starts a lab whose daemons have this configuration.
+    pub fn with_config(config: &serde_json::Value, flags: &[&str]) -> Self {
+        let lab = Self::empty();
+        std::fs::write(lab.path().join("daemon.json"), config.to_string()).expect("the file can be written");
+        lab.lab(&[&["up", "--daemon-config", "daemon.json"], flags].concat()).ok();
+        lab
+    }
+
+    fn empty() -> Self {
+        let root = tempfile::Builder::new().prefix("hl-").tempdir().expect("a temporary directory");
+        Self { root, outside: namespace() }
+    }
+
+    /// Listens on a free port of [`LAB_HOST`].
+    pub fn listen(&self) -> TcpListener {
+        let namespace = std::fs::File::open(format!("/proc/{}/ns/net", self.outside.id())).expect("the lab exists");
+        let bind = || {
+            nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWNET).expect("the thread can enter the lab");
+            TcpListener::bind((LAB_HOST, 0)).expect("the address exists")
+        };
+        thread::scope(|scope| scope.spawn(bind).join().expect("the port is open"))
     }
 
     pub fn path(&self) -> &Path {

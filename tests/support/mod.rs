@@ -4,9 +4,11 @@
 
 pub mod cluster;
 pub mod lab;
+pub mod lab_registry;
 pub mod shop;
 pub mod site;
 pub mod user;
+pub mod webhook;
 
 use std::{
     fs,

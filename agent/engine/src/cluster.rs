@@ -13,6 +13,9 @@ pub trait ClusterData: fmt::Debug + Send + Sync {
     /// Returns what services and jobs need, whether or not they have containers on this machine.
     fn in_use(&self) -> BoxFuture<'_, ResourcesInUse>;
 
+    /// Returns whether another node is known to have an image.
+    fn is_on_other_node(&self, image: &str) -> BoxFuture<'_, bool>;
+
     /// Returns the file on this machine from which a container's secret or config with this index was read.
     fn file_source(&self, container: &ContainerSpec, index: usize) -> Option<PathBuf>;
 }

@@ -4,6 +4,7 @@ mod build;
 mod cluster;
 mod exec;
 mod files;
+mod task_images;
 
 use std::collections::BTreeMap;
 use std::path::Path;

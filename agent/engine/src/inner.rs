@@ -39,6 +39,8 @@ pub struct EngineOptions {
     pub networks: Networks,
     pub volumes: VolumeStore,
     pub devices: DeviceManager,
+    /// The percentage of the disk that is kept free by removing images that were fetched for tasks.
+    pub image_keep_free: Option<u8>,
     pub clock: SharedClock,
     /// The parent of all containers' cgroups.
     pub cgroup_parent: String,
@@ -70,6 +72,7 @@ impl EngineOptions {
             networks,
             volumes,
             devices: DeviceManager::default(),
+            image_keep_free: None,
             clock: hoist_proto::clock::system(),
             cgroup_parent: "hoist".into(),
             defaults: ContainerDefaults::default(),

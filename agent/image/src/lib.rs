@@ -75,14 +75,18 @@ pub use hoist_oci::{
 };
 pub use hoist_proto::spec::{PullPolicy, RegistryCredentials};
 pub use images::{
-    BuildLayer, BuiltImageOptions, BuiltLayer, CacheLocation, CacheManifest, ChangeKind, CommitOptions, ContainerUse,
-    FileChange, HistoryEntry, Image, ImageLease, ImageListFilter, ImageRemoveOptions, ImageStore, ImageSummary,
-    ImportOptions, IndexFormat, IndexImage, LayerArchive, LoadedImage, PeerBlob, PeerManifest, PlatformVariant,
-    PruneOptions, PruneReport, PullOptions, PushOptions, PushedManifest, RemovedItem, SaveFormat, Snapshot,
+    BuildLayer, BuiltImageOptions, BuiltLayer, CacheLocation, CacheManifest, CachedImage, ChangeKind, CommitOptions,
+    ContainerUse, FileChange, HistoryEntry, Image, ImageLease, ImageListFilter, ImageRemoveOptions, ImageStore,
+    ImageSummary, ImportOptions, IndexFormat, IndexImage, LayerArchive, LoadedImage, PeerBlob, PeerManifest,
+    PlatformVariant, PruneOptions, PruneReport, PullOptions, PushOptions, PushedManifest, RemovedItem, SaveFormat,
+    Snapshot,
 };
 pub use options::{BuiltinImage, BuiltinImageSource, ImagePeer, ImageStoreOptions, RegistryProxies, RetryPolicy};
 pub use pipeline::decompress;
 pub use progress::{LayerPhase, PullEvent, TransferProgress};
 pub use reference::{Reference, ReferenceError};
-pub use registry::{RegistrySearchResult, RemoteManifest, RemoteRegistryClient, stored_credentials};
+pub use registry::{
+    ArrivingBlob, BlobDirectory, BlobQuery, BlobSource, RegistrySearchResult, RemoteManifest, RemoteRegistryClient,
+    stored_credentials,
+};
 pub use store::spread_subdirectories;

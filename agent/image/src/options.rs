@@ -22,6 +22,8 @@ pub struct ImageStoreOptions {
     pub auth_file: Option<PathBuf>,
     /// Maximum number of layers downloaded at once, in all pulls together.
     pub max_downloads: usize,
+    /// The size of the ranges in which a large layer is requested, several at once. A layer is large from sixteen of them.
+    pub range_bytes: u64,
     /// Maximum number of layers sent at once, in all pushes together.
     pub max_uploads: usize,
     /// Maximum number of layers unpacked at once; 0 means one per CPU.
@@ -58,6 +60,7 @@ impl Default for ImageStoreOptions {
             mirrors: Vec::new(),
             auth_file: None,
             max_downloads: 3,
+            range_bytes: 16 << 20,
             max_uploads: 5,
             max_unpacks: 0,
             max_attempts: 5,

@@ -10,6 +10,7 @@
 
 mod core;
 mod dns;
+mod echo;
 pub mod error;
 pub mod files;
 mod firewall;
@@ -44,7 +45,7 @@ pub use model::{
     AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Network, NetworkConnections, NetworkSubnet,
     Overlay, OverlayPeer, Sandbox,
 };
-pub use netns::{connect, connect_local};
+pub use netns::{connect, connect_local, tcp_socket};
 pub use networks::Networks;
 pub use options::{DnsOptions, NetworksConfig, SubnetPool};
 pub use port_range::PortRange;

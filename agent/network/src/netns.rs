@@ -41,6 +41,18 @@ pub fn connect_local(port: u16) -> io::Result<std::net::TcpStream> {
         .or_else(|error| TcpStream::connect((Ipv6Addr::LOCALHOST, port)).map_err(|_| error))
 }
 
+/// Creates a TCP socket in a namespace, or in this process's own. Blocks briefly.
+///
+/// # Errors
+/// Fails if the namespace no longer exists.
+pub fn tcp_socket(namespace: Option<&Path>, ipv6: bool) -> io::Result<tokio::net::TcpSocket> {
+    let create = if ipv6 { tokio::net::TcpSocket::new_v6 } else { tokio::net::TcpSocket::new_v4 };
+    match namespace {
+        Some(path) => run_in_namespace(File::open(path)?.as_fd(), create),
+        None => create(),
+    }
+}
+
 /// Creates a namespace and runs `f` in it. The namespace exists as long as the returned file.
 pub(crate) fn create<T: Send>(f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<(File, T)> {
     in_thread(|| {

@@ -4,14 +4,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use hoist_proto::spec::{NetworkSpec, PortSpec, PublishedPort, VirtualService};
+use hoist_proto::spec::{DataPath, NetworkSpec, PortSpec, PublishedPort, VirtualService};
 use hoist_toolbox::blocking;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::NetworkCore;
 use crate::dns::DnsDirectory;
 use crate::error::Error;
-use crate::files;
 use crate::firewall::firewalld;
 use crate::key::NodeKey;
 use crate::model::{
@@ -23,6 +22,7 @@ use crate::netlink::{NetlinkWatcher, NotificationSockets};
 use crate::options::NetworksConfig;
 use crate::subnet::Subnet;
 use crate::uplink::Uplink;
+use crate::{echo, files};
 
 /// The networks of one daemon. Clones share them.
 ///
@@ -401,6 +401,20 @@ impl Networks {
     #[hoist_toolbox::boxed]
     pub async fn warnings(&self) -> Vec<String> {
         self.with(NetworkCore::warnings).await
+    }
+
+    /// Tests the tunnels to other machines; in a large cluster, to a part of them.
+    #[hoist_toolbox::boxed]
+    pub async fn test_data_paths(&self) -> Vec<DataPath> {
+        const MAX_TESTED_MACHINES: usize = 64;
+        let machines = self.with(NetworkCore::echo_targets).await.into_iter().take(MAX_TESTED_MACHINES);
+        let test = |((to, port), targets)| async move {
+            Some(DataPath { to, port, state: echo::test_tunnel(targets).await? })
+        };
+        let mut paths: Vec<_> =
+            machines.map(test).collect::<tokio::task::JoinSet<_>>().join_all().await.into_iter().flatten().collect();
+        paths.sort_by_key(|path| path.to);
+        paths
     }
 
     /// Returns the destinations of the machine's routes, without the default route and those of Hoist's networks, and

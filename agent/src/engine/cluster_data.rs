@@ -7,7 +7,7 @@ use hoist_engine::ClusterData;
 use hoist_proto::{
     label::TASK_SERVICE,
     spec::{ContainerSpec, FileContent, Mount, ResourcesInUse},
-    wire::{FindVolumeRequest, Inventory, ListInUseRequest},
+    wire::{FindBlobRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
 
@@ -18,7 +18,7 @@ const MANAGER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A router may have a million routes; the first ones are enough to avoid a site's own ranges.
 const MAX_ROUTES: usize = 256;
 
-async fn ask<T>(call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T, String> {
+pub(super) async fn ask<T>(call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T, String> {
     match tokio::time::timeout(MANAGER_REQUEST_TIMEOUT, call).await {
         Ok(answer) => answer
             .map(tonic::Response::into_inner)
@@ -65,6 +65,7 @@ impl EngineMachine {
             let volumes = task.spec.container.mounts.iter().filter_map(Mount::named_volume);
             in_use.volumes.extend(volumes.map(|name| (name.to_owned(), format!("service {}", task.service_name))));
             in_use.images.insert(task.spec.image_key().to_owned());
+            in_use.images.extend(task.spec.mount_images.keys().cloned());
         }
         in_use
     }
@@ -101,6 +102,12 @@ impl ClusterData for EngineMachine {
                 .await
                 .or_else(|why| Some(self.assigned_holders(&name)).filter(|nodes| !nodes.is_empty()).ok_or(why))
         })
+    }
+
+    fn is_on_other_node(&self, image: &str) -> BoxFuture<'_, bool> {
+        // An image's id is the digest of its configuration.
+        let request = FindBlobRequest { digest: image.to_owned(), only_asks: true, ..FindBlobRequest::default() };
+        Box::pin(async move { self.find_blob(request).await.is_some_and(|found| found.source.is_some()) })
     }
 
     fn in_use(&self) -> BoxFuture<'_, ResourcesInUse> {

@@ -1,4 +1,4 @@
-//! Garbage-collects the logs of old tasks, the images of a service's earlier releases, and users' private images.
+//! Garbage-collects the logs of old tasks, the images of a service's earlier releases, and the images that clients have sent.
 //!
 //! An image is collected only if it provably belongs to an earlier release of a service: a task of the service ran it
 //! here, or `up` built it for the service. An image that still has a name is kept, unless this agent fetched it under
@@ -11,12 +11,12 @@ use std::{
     time::Duration,
 };
 
-use hoist_engine::ContainerListOptions;
+use hoist_engine::{Container, ContainerListOptions};
 use hoist_image::{ContainerUse, ImageListFilter, ImageRemoveOptions, ImageSummary, Reference};
 use hoist_proto::{
     clock::Timestamp,
     label,
-    spec::{Task, private_image_owner},
+    spec::{SentFiles, Task, private_image_owner},
 };
 use hoist_toolbox::{blocking, chain, json};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ const COLLECT_DELAY: Duration = Duration::from_secs(10);
 
 /// How long an image that a user has sent is kept after its last submission, even if no job has it any longer.
 const PRIVATE_IMAGE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long the files of a project are kept before a service has to use them.
+const SENT_FILES_RETENTION: Duration = Duration::from_secs(3600);
 
 /// The images that tasks have used on this node, by id.
 pub(super) type ReleaseImages = BTreeMap<String, ReleaseImage>;
@@ -73,9 +75,10 @@ impl EngineMachine {
                 {
                     tracing::debug!(error, "cannot collect the images of earlier releases now");
                 }
-                if let Err(error) = self.collect_private_images().await {
-                    tracing::debug!(error, "cannot collect the private images of users now");
+                if let Err(error) = self.collect_sent_images().await {
+                    tracing::debug!(error, "cannot collect the images that clients have sent now");
                 }
+                self.inner.engine.keep_disk_free().await;
                 self.inner.may_collect.notified().await;
             }
         };
@@ -124,15 +127,18 @@ impl EngineMachine {
         blocking(move || identity::write(&path, &bytes)).await.map_err(|error| error.to_string())
     }
 
-    async fn collect_private_images(&self) -> Result<(), String> {
+    async fn collect_sent_images(&self) -> Result<(), String> {
         let images = self.inner.engine.images();
         let mut expired = Vec::new();
         for listed in images.list(&ImageListFilter::default()).await.map_err(|error| chain(&error))? {
-            let names = listed.repo_tags.into_iter().filter(|name| private_image_owner(name).is_some());
-            for name in names {
+            for name in listed.repo_tags {
+                let retention = match private_image_owner(&name) {
+                    Some(_) => PRIVATE_IMAGE_RETENTION,
+                    None if name.starts_with(SentFiles::REPOSITORY) => SENT_FILES_RETENTION,
+                    None => continue,
+                };
                 let tagged = images.get(&name).await.ok().and_then(|image| image.last_tagged);
-                if tagged.is_none_or(|at| at.duration_until(Timestamp::now()).unsigned_abs() > PRIVATE_IMAGE_RETENTION)
-                {
+                if tagged.is_none_or(|at| at.duration_until(Timestamp::now()).unsigned_abs() > retention) {
                     expired.push((name, listed.id.to_string()));
                 }
             }
@@ -141,13 +147,15 @@ impl EngineMachine {
             return Ok(());
         }
         let (in_use, used_by) = (self.ask_in_use().await?, self.image_users().await?);
-        for (name, _) in
-            expired.iter().filter(|(name, id)| !in_use.images.contains(id) && !in_use.images.contains(name))
-        {
+        let containers = self.containers().await?;
+        let mounts = containers.iter().flat_map(|container| &container.spec.mounts);
+        let needed: BTreeSet<&String> =
+            mounts.filter_map(|mount| mount.source.as_ref()).chain(&in_use.images).collect();
+        for (name, _) in expired.iter().filter(|(name, id)| !needed.contains(id) && !needed.contains(name)) {
             // This fails as long as a finished job still has its container.
             let options = ImageRemoveOptions { used_by: used_by.clone(), ..ImageRemoveOptions::default() };
             if images.remove(name, options).await.is_ok() {
-                tracing::info!(image = name, "removed a private image that no job uses");
+                tracing::info!(image = name, "removed an image that a client has sent and nothing uses");
             }
         }
         Ok(())
@@ -167,8 +175,12 @@ impl EngineMachine {
         Some(format!("{}_{}", labels.get(label::PROJECT)?, labels.get(label::SERVICE)?))
     }
 
-    async fn image_users(&self) -> Result<Vec<ContainerUse>, String> {
+    async fn containers(&self) -> Result<Vec<Container>, String> {
         let all = self.inner.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await;
-        Ok(all.map_err(|error| chain(&error))?.iter().filter_map(hoist_engine::Container::image_use).collect())
+        all.map_err(|error| chain(&error))
+    }
+
+    async fn image_users(&self) -> Result<Vec<ContainerUse>, String> {
+        Ok(self.containers().await?.iter().filter_map(Container::image_use).collect())
     }
 }

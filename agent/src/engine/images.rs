@@ -1,9 +1,10 @@
 //! Fetches images from other nodes.
 
-use std::{fmt, io, path::PathBuf};
+use std::{fmt, io, path::PathBuf, sync::Arc};
 
-use hoist_image::ImagePeer;
+use hoist_image::{ImagePeer, PullOptions, PullPolicy, Reference};
 use hoist_proto::{id::NodeId, spec::Task, wire::FindImageRequest};
+use hoist_toolbox::chain;
 
 use super::EngineMachine;
 
@@ -27,6 +28,23 @@ impl ImageNodes for NoImageNodes {
 }
 
 impl EngineMachine {
+    /// Fetches the images with the project's files that a task mounts.
+    pub(super) async fn fetch_sent_files(&self, task: &Task) -> Result<(), String> {
+        let images = self.inner.engine.images();
+        for (name, image) in &task.spec.mount_images {
+            if images.get(name).await.is_ok() {
+                continue;
+            }
+            let reference: Reference = name.parse().map_err(|error| chain(&error))?;
+            let (id, peers) = (image.id.parse().ok(), self.image_peers(task).await);
+            let options = PullOptions { policy: PullPolicy::Never, id, peers, ..PullOptions::default() };
+            if images.pull(&reference, options, Arc::new(())).await.is_err() {
+                return Err("no node that can be reached has the project's mounted files; run hoist up again".into());
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the nodes that have a task's image, according to the manager.
     pub(super) async fn image_peers(&self, task: &Task) -> Vec<ImagePeer> {
         if self.inner.records.data_path().is_none() {

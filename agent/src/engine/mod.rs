@@ -7,11 +7,13 @@
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
-//! - `images` finds nodes that have an image, and `pull` reports the progress of a pull.
+//! - `images` finds nodes that have an image, `blobs` those from which to read its layers, and `pull` reports the
+//!   progress of a pull.
 //! - `secrets` restores secrets after a reboot, `cluster_data` exchanges information about volumes and images with the
 //!   managers, and `collect` removes the logs and images of old tasks.
 
 mod attach;
+mod blobs;
 mod checkpoint;
 mod cluster_data;
 mod collect;
@@ -91,6 +93,9 @@ struct EngineMachineInner {
     /// Notified when a log or an image may no longer be needed.
     may_collect: Notify,
     volumes_changed: Notify,
+    blobs_changed: Notify,
+    /// Held during each call about blobs, so that the leader gets them in the order in which they were true.
+    blob_calls: tokio::sync::Mutex<()>,
 }
 
 /// Anonymous volumes: where they were mounted, and their names.
@@ -120,6 +125,8 @@ impl EngineMachine {
             releases: Mutex::new(collect::load(&dir)),
             may_collect: Notify::new(),
             volumes_changed: Notify::new(),
+            blobs_changed: Notify::new(),
+            blob_calls: tokio::sync::Mutex::default(),
             dir,
             program: script::OwnProgram::new(),
             watched: Mutex::default(),
@@ -141,7 +148,10 @@ impl EngineMachine {
             };
             match (event.kind, event.action.as_ref()) {
                 ("volume", "create" | "destroy") => self.inner.volumes_changed.notify_one(),
-                ("image", _) | ("container", "destroy") => self.inner.may_collect.notify_one(),
+                ("image", _) => {
+                    [&self.inner.may_collect, &self.inner.blobs_changed].into_iter().for_each(Notify::notify_one)
+                }
+                ("container", "destroy") => self.inner.may_collect.notify_one(),
                 _ => {}
             }
             if event.kind != "container" || event.action.starts_with("exec_") {
@@ -170,11 +180,13 @@ impl Machine for EngineMachine {
         self.fill_networks().await;
         self.inner.engine.set_cluster_networks(Some(Arc::new(self.clone())));
         self.inner.engine.set_cluster_data(Some(Arc::new(self.clone())));
+        self.inner.engine.images().set_blob_directory(Some(Arc::new(self.clone())));
     }
 
     fn agent_stopped(&self) {
         self.inner.engine.set_cluster_networks(None);
         self.inner.engine.set_cluster_data(None);
+        self.inner.engine.images().set_blob_directory(None);
     }
 
     async fn describe(&self) -> NodeDescription {
@@ -265,6 +277,7 @@ impl Machine for EngineMachine {
 
     async fn session_began(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
         self.inner.attachments.open(client, session);
+        self.inner.blobs_changed.notify_one();
         self.keep_attachments().await;
     }
 

@@ -54,6 +54,7 @@ impl EngineMachine {
             ExistingContainer::Nothing => {}
         }
         let id = self.fetch(order).await?;
+        self.fetch_sent_files(task).await?;
         order.check()?;
         let mut spec = task.spec.container.clone();
         spec.image = id.unwrap_or(spec.image);
@@ -91,6 +92,7 @@ impl EngineMachine {
                 }
                 if let Ok(container) = self.inner.engine.inspect(created.id.as_str()).await {
                     self.note_release(task, &container.image_id, false);
+                    container.image_id.parse().iter().for_each(|id| self.inner.engine.images().touch_cached(id));
                 }
                 Ok(self.watch(created.id.to_string()))
             }
@@ -170,10 +172,11 @@ impl EngineMachine {
             }
         };
         tokio::select! {
-            pulled = images.pull(&reference, options, Arc::new(teller)) => match pulled {
+            pulled = self.inner.engine.pull_for_task(&reference, options, Arc::new(teller)) => match pulled {
                 Ok(image) => {
                     self.note_release(task, &image.id.to_string(), is_new);
-                    Ok(None)
+                    // A copy from another node has a manifest of its own, so a name with a digest may not find it.
+                    Ok(images.get(&container.image).await.is_err().then(|| image.id.to_string()))
                 }
                 Err(error) => Err(chain(&error).into()),
             },

@@ -37,6 +37,8 @@ impl Agent {
         shared.loops.spawn(async move { follower.follow(events, cancel).await });
         let (collector, cancel) = (machine.clone(), shared.cancel.clone());
         shared.loops.spawn(async move { collector.collect(cancel).await });
+        let (reporter, cancel) = (machine.clone(), shared.cancel.clone());
+        shared.loops.spawn(async move { reporter.report_blobs(cancel).await });
         let AgentConfig { node, clock, protocol, dispatchers, .. } = config;
         Self::run(Arc::new(machine), NodeConfig { node, clock, protocol, dispatchers }, shared).await
     }

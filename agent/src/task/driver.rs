@@ -434,6 +434,10 @@ async fn news(container: Option<&TaskContainer>) {
 /// Returns whether an unhealthy task is replaced by a new one. Compose leaves such a container alone, so a project's
 /// file must opt in with `deploy.restart_policy`.
 fn is_replaced(task: &Task) -> bool {
+    // A ready probe only takes traffic away.
+    if task.spec.container.probes.as_ref().is_some_and(|probes| probes.ready.is_some()) {
+        return false;
+    }
     match &task.spec.restart {
         Some(policy) => policy.condition != RestartCondition::None,
         None => task.project.is_none() || task.spec.replace_unhealthy,

@@ -5,9 +5,12 @@
 //! - [`connect`]: connections to ports in containers.
 //! - [`dashboard`]: turns the dashboard on and off.
 //! - [`devices`]: the devices, their activity and their holders; sets devices aside.
+//! - [`distribution`]: brings images to nodes before tasks need them.
 //! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
 //! - [`logs`]: finds lines in the logs of containers.
 //! - [`network`]: problems on this machine that keep containers from the network.
+//! - [`node_reports`]: the condition and the load of a node.
+//! - [`notifications`]: the channels to which problems are sent.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
 //! - [`snapshot`]: saves and restores the whole state of the cluster.
 //! - [`volumes`]: copies directories into volumes.
@@ -18,12 +21,15 @@ pub mod build;
 pub mod connect;
 pub mod dashboard;
 pub mod devices;
+pub mod distribution;
 pub mod exec;
 pub mod job_images;
 pub mod jobs;
 pub mod logs;
 pub mod network;
+pub mod node_reports;
 pub mod nodes;
+pub mod notifications;
 pub mod projects;
 pub mod run;
 mod session;

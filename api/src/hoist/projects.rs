@@ -11,10 +11,11 @@ use axum::{
 };
 use bytes::Bytes;
 use futures_util::StreamExt;
+use hoist_image::Reference;
 use hoist_manager::control::{ControlError, EventStream};
 use hoist_proto::spec::{
-    DownOptions, Plan, ProjectDetail, ProjectSummary, RmOptions, ScaleOptions, StartOptions, StopOptions, Task,
-    TaskExplanation, UpRequest,
+    DownOptions, Plan, ProjectDetail, ProjectSummary, RevisionSummary, RmOptions, RollbackOptions, ScaleOptions,
+    SentFiles, StartOptions, StopOptions, Task, TaskExplanation, UpRequest,
 };
 use hoist_store::{ProposeError, StoreError};
 
@@ -109,6 +110,37 @@ pub async fn create(
     request.passed_by = origin_node(&headers);
     request.options.no_start = true;
     Ok(lines(&state, state.control()?.up(&name, request)))
+}
+
+/// `GET /hoist/v1/projects/{name}/revisions`.
+pub async fn revisions(
+    With(state): With<ApiState>,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<RevisionSummary>>, ApiError> {
+    Ok(Json(state.control()?.revisions(&name)?))
+}
+
+/// `POST /hoist/v1/projects/{name}/rollback`.
+pub async fn rollback(
+    With(state): With<ApiState>,
+    Path(name): Path<String>,
+    OptionalBody(options): OptionalBody<RollbackOptions>,
+) -> Result<Response, ApiError> {
+    Ok(lines(&state, state.control()?.rollback(&name, options)))
+}
+
+/// `POST /hoist/v1/files`: returns which of these images with files of projects this node lacks. The others are kept for
+/// longer.
+pub async fn missing_files(With(state): With<ApiState>, JsonBody(names): JsonBody<Vec<String>>) -> Json<Vec<String>> {
+    let mut missing = Vec::new();
+    for name in names {
+        let reference = Reference::parse(&name).ok().filter(|reference| reference.name() == SentFiles::REPOSITORY);
+        let Some(reference) = reference else { continue };
+        if state.engine.images().tag(&name, &reference).await.is_err() {
+            missing.push(name);
+        }
+    }
+    Json(missing)
 }
 
 /// `POST /hoist/v1/projects/{name}/down`.

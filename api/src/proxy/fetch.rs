@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
-use axum::{body::Body, extract::Request, http::StatusCode, response::Response};
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{StatusCode, header},
+    response::Response,
+};
 use hoist_proto::spec::{Node, NodeState};
 use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::to_node;
 use crate::ApiState;
@@ -34,15 +40,43 @@ pub async fn json<T: DeserializeOwned>(state: &ApiState, node: &Node, path: &str
 /// # Errors
 /// The same errors as [`json`].
 pub async fn open(state: &ApiState, node: &Node, path: &str) -> Result<Response, NodeRequestError> {
-    if node.status.state != NodeState::Ready {
-        return Err(NodeRequestError::NotReady);
-    }
-    let request = Request::builder().uri(path).body(Body::empty())?;
-    let answer = to_node(state, &node.id, request).await?;
+    let answer = send(state, node, Request::builder().uri(path).body(Body::empty())?).await?;
     match answer.status() {
         StatusCode::OK => Ok(answer),
         other => Err(NodeRequestError::Status(other)),
     }
+}
+
+/// Sends JSON to a node, and waits for its answer however long that takes.
+///
+/// # Errors
+/// The same errors as [`json`], or the node's own.
+pub async fn post<T: DeserializeOwned>(
+    state: &ApiState,
+    node: &Node,
+    path: &str,
+    body: &impl Serialize,
+) -> Result<T, NodeRequestError> {
+    let request = Request::post(path).header(header::CONTENT_TYPE, "application/json");
+    let (head, body) = send(state, node, request.body(serde_json::to_vec(body)?.into())?).await?.into_parts();
+    let body = axum::body::to_bytes(body, MAX_NODE_RESPONSE_BYTES).await?;
+    if head.status.is_success() {
+        return Ok(json::from_slice(&body)?);
+    }
+    Err(json::from_slice(&body).map_or(NodeRequestError::Status(head.status), NodeRequestError::Refused))
+}
+
+async fn send(state: &ApiState, node: &Node, request: Request) -> Result<Response, NodeRequestError> {
+    if node.status.state != NodeState::Ready {
+        return Err(NodeRequestError::NotReady);
+    }
+    Ok(to_node(state, &node.id, request).await?)
+}
+
+/// The body of an error response.
+#[derive(Debug, Deserialize)]
+pub struct NodeRefusal {
+    message: String,
 }
 
 /// Why another node's API gave no usable response.
@@ -54,6 +88,8 @@ pub enum NodeRequestError {
     Timeout,
     #[error("the node responded with status {0}")]
     Status(StatusCode),
+    #[error("{}", .0.message)]
+    Refused(NodeRefusal),
     #[error(transparent)]
     Request(#[from] axum::http::Error),
     #[error(transparent)]

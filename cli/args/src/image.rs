@@ -159,6 +159,9 @@ pub struct PullArgs {
     /// Platform to download: OS[/ARCH[/VARIANT]]
     #[arg(long, value_name = "PLATFORM")]
     pub platform: Option<String>,
+    /// Download to nodes of the cluster: all, or those that meet a constraint such as node.labels.gpu==a100
+    #[arg(long, value_name = "all|CONSTRAINT", conflicts_with = "all_tags")]
+    pub nodes: Vec<String>,
     /// Suppress progress output and print only the image's name
     #[arg(short, long)]
     pub quiet: bool,

@@ -206,6 +206,12 @@ pub struct JobFlags {
     /// Submit the job for another user; admins only
     #[arg(long = "for", value_name = "USER")]
     pub for_user: Option<String>,
+    /// Send mail at these events: BEGIN, END, FAIL, TIME_LIMIT, ALL or NONE, separated by commas
+    #[arg(long, value_name = "EVENTS")]
+    pub mail_type: Option<String>,
+    /// Recipient of the mail [default: your user name]
+    #[arg(long, value_name = "ADDRESS")]
+    pub mail_user: Option<String>,
     /// Run this script; lines at its top that begin with #HOIST or #SBATCH set flags
     #[arg(long, value_name = "FILE")]
     pub script: Option<PathBuf>,

@@ -23,6 +23,7 @@ pub mod merge;
 pub mod migrate;
 pub mod network;
 pub mod node;
+pub mod notify;
 pub mod plugin;
 pub mod registry;
 pub mod service;
@@ -137,6 +138,14 @@ top_level! {
     /// Show GPU and CPU hours by user, project or day
     #[command(display_order = 1)]
     Usage(job::UsageArgs),
+    /// Send messages when problems begin and end
+    #[command(
+        display_order = 1,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist notify add ops https://ntfy.example/ops"
+    )]
+    Notify { #[command(subcommand)] command: notify::NotifyCommand },
 
     /// Create a container from an image and run a command in it
     #[command(display_order = 2)]

@@ -57,7 +57,7 @@ each_over! {
     SubmitFlags { job, process, network, storage, resources, security, lifecycle, windows, words }
     JobFlags {
         tasks, layout, constraints, partition, project, priority, time, signal, grace, checkpoint, checkpoint_dir,
-        retries, after, begin, deadline, hold, array, cron, zone, no_overlap, catch_up, for_user, script, image, service,
+        retries, after, begin, deadline, hold, array, cron, zone, no_overlap, catch_up, for_user, mail_type, mail_user, script, image, service,
         file,
     }
     ProcessFlags {

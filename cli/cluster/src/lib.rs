@@ -9,5 +9,6 @@ pub mod file;
 pub mod gpu;
 pub mod lab;
 pub mod node;
+pub mod notify;
 pub mod service;
 pub mod swarm;

@@ -11,7 +11,7 @@ pub mod system;
 pub mod unshare;
 
 use hoist_cli_base::each;
-pub use hoist_cli_cluster::{device, file, gpu, lab, node, service, swarm};
+pub use hoist_cli_cluster::{device, file, gpu, lab, node, notify, service, swarm};
 pub use hoist_cli_compose::{build, compose};
 use hoist_cli_engine::prompt;
 pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
@@ -21,6 +21,7 @@ use super::{
     args::{
         Command,
         build::{BuilderCommand, BuildxCommand},
+        compose::ComposeCommand,
         container::ContainerCommand,
         device::{CdiCommand, DeviceCommand},
         file::{ConfigCommand, SecretCommand},
@@ -35,6 +36,22 @@ use super::{
     },
     failure::Failure,
 };
+
+/// Returns the context that the compose files of a command name.
+pub fn project_context(command: &Command) -> Option<String> {
+    let project = match command {
+        Command::Up(args) => &args.project,
+        Command::Down(args) => &args.project,
+        Command::Watch(args) => &args.project,
+        Command::Compose(args)
+            if !matches!(args.command, None | Some(ComposeCommand::Config(_) | ComposeCommand::Version(_))) =>
+        {
+            &args.project
+        }
+        _ => return None,
+    };
+    compose::project::context(project)
+}
 
 /// Returns whether a command is about the job queue, which non-root users can also use.
 pub fn is_for_queue(command: &Command) -> bool {
@@ -76,6 +93,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Gpu { command } => gpu::run(cx, command).await,
         C::Queue(args) => job::queue(cx, args).await,
         C::Usage(args) => job::usage(cx, args).await,
+        C::Notify { command } => notify::run(cx, command).await,
         C::Sbatch(args) => job::slurm::run(cx, "sbatch", args).await,
         C::Srun(args) => job::slurm::run(cx, "srun", args).await,
         C::Salloc(args) => job::slurm::run(cx, "salloc", args).await,

@@ -1,6 +1,6 @@
 //! Converts the container of a service: what it runs, and its environment.
 
-use hoist_compose::model::{self, Project, Service};
+use hoist_compose::model::{self, Project, Service, hoist_keys};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, LifecycleHook, Logging, PullPolicy, RestartPolicy, Ulimit};
 
 use super::{ConversionErrors, ConversionInputs, mounts, network, resources, security};
@@ -37,6 +37,7 @@ pub(super) fn container(
         stop_signal: service.stop_signal.clone(),
         stop_grace_period: service.stop_grace_period.map(model::Duration::as_std),
         healthcheck: service.healthcheck.as_ref().map(healthcheck),
+        probes: problems.read_key(service, hoist_keys::PROBE, hoist_keys::probes).map(Box::new),
         init: service.init,
         restart: restart(service, problems),
         auto_remove: false,

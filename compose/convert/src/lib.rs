@@ -19,12 +19,14 @@ mod unsupported;
 
 use std::collections::BTreeMap;
 
-use hoist_compose::model::{Project, Service};
+use hoist_compose::model::hoist_keys::KeyError;
+use hoist_compose::model::{Project, Service, hoist_keys};
 use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
     spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
 };
 use hoist_toolbox::json::digest;
+use serde_json::Value;
 
 pub use local_files::{local_file_sources, own_paths, project_inputs, read_files, read_secret_file};
 pub use one_off::{OneOffContainer, one_off};
@@ -92,6 +94,16 @@ struct ConversionErrors(Vec<String>);
 impl ConversionErrors {
     fn add(&mut self, service: &str, what: impl std::fmt::Display) {
         self.0.push(format!("service {service:?}: {what}"));
+    }
+
+    /// Reads one of Hoist's own keys, if the service has it.
+    fn read_key<T>(
+        &mut self,
+        service: &Service,
+        key: &str,
+        read: impl FnOnce(&Value) -> Result<T, KeyError>,
+    ) -> Option<T> {
+        read(service.extensions.get(key)?).map_err(|error| self.add(&service.name, error)).ok()
     }
 
     fn of_project(&mut self, what: impl std::fmt::Display) {
@@ -162,6 +174,7 @@ fn one_service(
         placement: deploy::placement(service, problems),
         ..TaskSpec::default()
     };
+    let pulled = service.image.as_deref().filter(|_| service.build.is_none());
     let spec = ServiceSpec {
         name: service_name(&project.name, &service.name),
         labels: deploy::labels(&project.name, service),
@@ -181,6 +194,8 @@ fn one_service(
         update: deploy::update(service, |deploy| deploy.update_config.as_ref(), problems),
         rollback: deploy::update(service, |deploy| deploy.rollback_config.as_ref(), problems),
         endpoint_mode: deploy::endpoint_mode(service, problems),
+        follow: problems.read_key(service, hoist_keys::UPDATE, |value| hoist_keys::follow(value, pulled)).map(Box::new),
+        autoscale: problems.read_key(service, hoist_keys::SCALE, hoist_keys::autoscale),
         ..ServiceSpec::default()
     };
     DesiredService {

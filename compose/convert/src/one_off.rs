@@ -62,6 +62,8 @@ pub fn one_off(
     }
     container.name = [&project.name, service, "run", slug].join(&project.separator().to_string());
     container.restart = RestartPolicy::No;
+    // The probes are about the service's own command, and would end another one.
+    container.probes = None;
     container.labels.insert(label::ONE_OFF.into(), "True".into());
     container.labels.insert("com.docker.compose.slug".into(), slug.to_owned());
     container.labels.insert(label::NUMBER.into(), "1".into());

@@ -13,6 +13,7 @@ mod empty;
 mod environment;
 mod files;
 mod formats;
+mod hoist_keys;
 mod interpolate;
 mod layers;
 mod merge;
@@ -37,7 +38,7 @@ use hoist_toolbox::json::{self, JsonDocument};
 use serde_json::Value as Json;
 
 use crate::diagnostic::{Diagnostic, LoadError};
-use crate::model::Project;
+use crate::model::{Project, hoist_keys::CONTEXT};
 use layers::LayerLoader;
 use node::Node;
 use report::LoadReport;
@@ -109,6 +110,25 @@ pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
     Ok(LoadedModel { model, warnings: report.take_warnings(), variables: merged.mentioned.into_values().collect() })
 }
 
+/// Returns the context that the files name in `x-hoist-context`. Errors are left to the load that follows.
+pub fn context_of(options: &LoadOptions) -> Option<String> {
+    let mut report = LoadReport::new(options.current_directory.clone());
+    let found = discover::discover(options, &DiskFiles, &mut report).ok()?;
+    // Most projects have no such key, and are not parsed twice. A pipe can only be read once.
+    let mut paths = found.files.iter().filter_map(ConfigFile::path);
+    let mentions = |path| std::fs::read(path).is_ok_and(|bytes| text_of(&bytes).contains(CONTEXT));
+    if !paths.clone().all(std::path::Path::is_file) || !paths.any(mentions) {
+        return None;
+    }
+    let merged = merged(options, &DiskFiles, &mut report).ok()?;
+    merged.tree.get(CONTEXT)?.text().filter(|name| !name.is_empty())
+}
+
+/// Returns enough of a file's text to search for an ASCII word, even if it is saved as UTF-16.
+fn text_of(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace('\0', "")
+}
+
 /// Loads one file's text without reading anything from disk.
 ///
 /// # Errors
@@ -176,6 +196,7 @@ fn finish(
     formats::read(&mut merged.tree, report);
     if options.check_consistency {
         check::check(&merged.tree, report);
+        hoist_keys::check(&merged.tree, report);
     }
     let needed = check::needed(&merged.tree, &options.services, &merged.profiles);
     for service in report.ignore_unneeded_services(options.faults, |service| needed.contains(service)) {

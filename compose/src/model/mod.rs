@@ -11,6 +11,7 @@ mod deploy;
 mod develop;
 mod extensions;
 mod graph;
+pub mod hoist_keys;
 mod mounts;
 mod network;
 mod print;

@@ -5,8 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::print;
 use super::{Config, ExtensionFields, Map, Model, Network, Secret, Service, Volume};
+use super::{hoist_keys, print};
 
 /// The services of a compose file and the resources that they use, loaded and checked.
 ///
@@ -144,6 +144,7 @@ impl Project {
         hashed.depends_on.clear();
         hashed.profiles.clear();
         hashed.develop = None;
+        hashed.extensions.0.retain(|key, _| ![hoist_keys::SCALE, hoist_keys::UPDATE].contains(&key.as_str()));
         if let Some(deploy) = &mut hashed.deploy {
             deploy.replicas = None;
         }

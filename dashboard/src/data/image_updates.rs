@@ -118,7 +118,7 @@ pub async fn check_registries(app: &DashboardApp) -> Result<usize, ApiError> {
         }
         let images = app.state.engine.images().clone();
         questions.push(async move {
-            let answer = tokio::time::timeout(REGISTRY_TIMEOUT, images.remote_digest(&reference)).await;
+            let answer = tokio::time::timeout(REGISTRY_TIMEOUT, images.remote_digest(&reference, None)).await;
             (name, known, answer)
         });
     }

@@ -5,6 +5,7 @@
 //! transaction, and watched until it has succeeded or failed.
 
 mod api;
+mod automatic;
 mod cluster;
 mod counts;
 mod crons;
@@ -15,6 +16,7 @@ mod jobs;
 mod limits;
 mod networks;
 mod nodes;
+mod notifications;
 mod operations;
 pub(crate) mod plan;
 mod query;

@@ -5,6 +5,8 @@ mod conflicts;
 mod containers;
 mod files;
 mod resources;
+mod revision;
+mod sent_files;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +16,14 @@ use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
         ClusterNetwork, ClusterVolume, Config, Plan, PlanAction, PlanStep, ProjectInputs, ResourceKind, Secret,
-        Service, Task, TaskState, UpOptions,
+        SentFiles, Service, Task, TaskImage, TaskState, UpOptions,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::ControlError;
+
+pub(crate) use revision::plan as plan_rollback;
 
 /// The writes of a plan, in the order in which they are made.
 #[derive(Debug, Default)]
@@ -56,6 +60,10 @@ pub(crate) struct PlanningFacts {
     /// The node that received the request; `own_paths` are the paths that exist only on its disks.
     pub(crate) asked: Option<NodeId>,
     pub(crate) own_paths: Vec<String>,
+    /// The images that replace bind mounts, by path; `None` if the client cannot send files.
+    pub(crate) sent_files: Option<BTreeMap<String, SentFiles>>,
+    /// Where these images are, by name. A plan that is only shown may lack them.
+    pub(crate) file_images: BTreeMap<String, TaskImage>,
     /// The inputs with which the client read the compose files.
     pub(crate) inputs: Option<ProjectInputs>,
     /// The paths of the secrets and configs whose files this node has, by reference (`secret:KEY`, `config:KEY`).

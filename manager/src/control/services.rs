@@ -127,7 +127,7 @@ impl ControlApi {
         change: ServiceChange,
         auth: RegistryAuthFrom,
     ) -> Result<(), ControlError> {
-        let image = if change == ServiceChange::Back { self.find_previous_image(id).await? } else { None };
+        let image = if change == ServiceChange::Back { self.find_previous_images(id).await? } else { None };
         self.inner
             .store
             .update(|tx| {

@@ -187,6 +187,8 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
         | AnyRecord::Service(_)
         | AnyRecord::Job(_)
         | AnyRecord::Queue(_)
+        | AnyRecord::Revision(_)
+        | AnyRecord::Automation(_)
         | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }

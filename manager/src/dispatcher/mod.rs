@@ -5,6 +5,7 @@
 
 mod assignments;
 mod attach;
+mod blobs;
 mod holders;
 pub(crate) mod orphans;
 mod probe;
@@ -29,12 +30,12 @@ use hoist_proto::{
     spec::ProjectEvent,
     wire::{
         AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, ConfirmAssignmentsRequest,
-        ConfirmAssignmentsResponse, DetachRequest, DetachResponse, FindImageRequest, FindImageResponse,
-        FindNetworkRequest, FindNetworkResponse, FindVolumeRequest, FindVolumeResponse, HeartbeatRequest,
-        HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest, ListInUseResponse,
-        ProgressReport, ProgressSummary, ReportInventoryRequest, ReportInventoryResponse, SessionMessage,
-        SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
-        WaitForWithdrawalResponse,
+        ConfirmAssignmentsResponse, DetachRequest, DetachResponse, FindBlobRequest, FindBlobResponse, FindImageRequest,
+        FindImageResponse, FindNetworkRequest, FindNetworkResponse, FindVolumeRequest, FindVolumeResponse,
+        HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest,
+        ListInUseResponse, ProgressReport, ProgressSummary, ReportBlobsRequest, ReportBlobsResponse,
+        ReportInventoryRequest, ReportInventoryResponse, SessionMessage, SessionRequest, UpdateTaskStatusRequest,
+        UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -76,6 +77,7 @@ pub(crate) struct DispatcherInner {
     pub(crate) store: Store,
     progress: ProgressBroadcaster,
     uses: DeviceUsageTracker,
+    blobs: Mutex<blobs::BlobLocations>,
     sessions: Mutex<BTreeMap<SessionId, AgentSession>>,
     /// Nodes that have contacted this manager although they are recorded as late or down.
     returned: Mutex<BTreeSet<NodeId>>,
@@ -110,6 +112,7 @@ impl Dispatcher {
                 store,
                 progress,
                 uses: DeviceUsageTracker::default(),
+                blobs: Mutex::default(),
                 sessions,
                 returned: Mutex::default(),
                 lost: Mutex::default(),
@@ -184,6 +187,10 @@ impl Dispatcher {
     /// Returns the gRPC service, for use on any transport.
     pub fn server(&self) -> DispatcherServer<Dispatcher> {
         DispatcherServer::new(self.clone()).max_decoding_message_size(64 << 20)
+    }
+
+    fn blobs(&self) -> std::sync::MutexGuard<'_, blobs::BlobLocations> {
+        self.inner.blobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn sessions(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, AgentSession>> {
@@ -342,8 +349,25 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn find_image(&self, request: Request<FindImageRequest>) -> GrpcResult<FindImageResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
-        let nodes = self.inner.store.view(|tables| holders::nodes_with_image(tables, &task, &node));
+        let nodes = self.inner.store.view(|tables| holders::nodes_with_image(tables, &self.blobs(), &task, &node));
         Ok(Response::new(FindImageResponse { nodes }))
+    }
+
+    async fn find_blob(&self, request: Request<FindBlobRequest>) -> GrpcResult<FindBlobResponse> {
+        let (_, reader) = self.session_of(&request, &request.get_ref().session_id)?;
+        Ok(Response::new(self.inner.store.view(|tables| {
+            let is_up = |node: &NodeId| holders::address(tables, node).is_some();
+            let chosen = self.blobs().choose(&reader, request.get_ref(), is_up);
+            let is_complete = chosen.as_ref().is_some_and(|(_, is_complete)| *is_complete);
+            FindBlobResponse { source: chosen.and_then(|(node, _)| holders::address(tables, &node)), is_complete }
+        })))
+    }
+
+    async fn report_blobs(&self, request: Request<ReportBlobsRequest>) -> GrpcResult<ReportBlobsResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        self.blobs().report(&node, request.into_inner());
+        self.inner.store.view(|tables| self.blobs().retain(|node| tables.nodes().get(node).is_some()));
+        Ok(Response::new(ReportBlobsResponse {}))
     }
 
     async fn report_inventory(&self, request: Request<ReportInventoryRequest>) -> GrpcResult<ReportInventoryResponse> {

@@ -3,7 +3,7 @@
 use hoist_proto::{
     protocol::Protocol,
     signal::Signal,
-    spec::{ArrayIndex, Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueCaller},
+    spec::{ArrayIndex, Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueCaller, is_mailbox},
     unit,
 };
 use hoist_queue::UnsatisfiableRequest;
@@ -40,6 +40,9 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
             .map_err(JobRequestError::Precondition)?;
     }
     constraints(&spec.constraints)?;
+    if let Some(to) = spec.mail.as_ref().and_then(|mail| mail.to.as_ref()).filter(|to| !is_mailbox(to)) {
+        return Err(JobRequestError::invalid(format!("invalid --mail-user {to:?}: expected one address or user name")));
+    }
     devices(spec)?;
     spec.tasks = spec.tasks.max(1);
     if let Some(queue) = tx.queue() {

@@ -9,15 +9,14 @@
 //! - `view` turns the tables into the input of `hoist-queue`; `machines` describes the nodes' devices and the requests
 //!   for them, and `depend` the dependencies between jobs.
 //! - `account` records the resource usage of jobs, and `checkpoint` lets requeued jobs resume where they stopped.
-//! - `cron` computes schedules.
 
 mod account;
 mod attempts;
 mod check;
 mod checkpoint;
-mod cron;
 mod depend;
 mod end;
+mod likely_nodes;
 mod limits;
 mod machines;
 mod refusal;
@@ -30,12 +29,14 @@ pub(crate) use account::{device_model, usage_of};
 pub(crate) use attempts::is_active;
 pub(crate) use check::{check, check_priority};
 pub(crate) use checkpoint::{checkpoint_name, checkpoint_result, record_restore_outcome};
-pub(crate) use cron::read_schedule;
 pub(crate) use depend::{DependencyStatus, JobStateIndex};
 pub(crate) use end::{AttemptOutcome, close, close_with_usage, count, drop_service, end};
+pub(crate) use hoist_proto::cron::read_schedule;
 pub(crate) use hoist_proto::label::JOB;
 pub use limits::MAX_TASKS_PER_JOB;
 pub(crate) use refusal::JobRequestError;
 pub(crate) use rules::{check_rules, check_rules_are_supported};
 pub(crate) use submit::{accept, can_see, is_admin, owner, queue, submit};
 pub(crate) use view::{CONSTRAINT_ALTERNATIVE, QueuePassView};
+
+pub(crate) use likely_nodes::likely_nodes;

@@ -13,7 +13,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::volumes::{is_directory, names_of, noted};
-use crate::{networks::is_cluster, tasks::orphan_tasks};
+use crate::{networks::is_cluster, revisions, tasks::orphan_tasks};
 
 /// Records that a node has exactly these named volumes.
 pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
@@ -118,6 +118,9 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
             add(&spec.task.container, spec.task.image_key(), &format!("service {}", service.spec.name));
         }
     }
+    let projects: BTreeSet<&str> =
+        tables.services().iter().filter_map(|service| Some(service.spec.compose.as_ref()?.project.as_str())).collect();
+    let revisions = || projects.iter().flat_map(|project| revisions::restorable(tables, project));
     let jobs = tables
         .jobs()
         .iter()
@@ -127,6 +130,11 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     for (spec, user) in jobs.chain(crons.map(|(name, cron)| (&cron.spec.request.spec, format!("schedule {name}")))) {
         add(&spec.container, spec.image.as_ref().map_or(&spec.container.image, |image| &image.id), &user);
     }
+    // On a standalone machine, `image prune` removes what Docker's would.
+    in_use.images.extend(revisions().filter(|_| is_cluster(tables)).map(|spec| spec.task.image_key().to_owned()));
+    let definitions =
+        tables.services().iter().flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));
+    in_use.images.extend(definitions.chain(revisions()).flat_map(|spec| spec.task.mount_images.keys().cloned()));
     for service in services {
         in_use.services.insert(service.spec.name.clone());
         // Tasks contain the expanded names of templated volumes, and the release that a paused update has left in their

@@ -3,9 +3,12 @@
 use std::{fmt, hash::Hash, sync::Arc};
 
 use hoist_proto::{
-    id::{AttachmentId, ClusterId, ConfigId, JobId, NetworkId, NodeId, SecretId, ServiceId, TaskId, VolumeId},
+    id::{
+        AttachmentId, ClusterId, ConfigId, JobId, NetworkId, NodeId, RevisionId, SecretId, ServiceId, TaskId, VolumeId,
+    },
     spec::{
-        Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue, RecordMeta, Secret, Service, Task,
+        Attachment, Automation, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue, RecordMeta, Revision,
+        Secret, Service, Task,
     },
 };
 use serde::{
@@ -30,6 +33,8 @@ pub enum RecordKind {
     Job,
     Queue,
     Attachment,
+    Revision,
+    Automation,
 }
 
 impl fmt::Display for RecordKind {
@@ -46,6 +51,8 @@ impl fmt::Display for RecordKind {
             Self::Job => "job",
             Self::Queue => "queue",
             Self::Attachment => "attachment",
+            Self::Revision => "revision",
+            Self::Automation => "automation",
         })
     }
 }
@@ -193,4 +200,6 @@ records! {
     Queue(Queue, ClusterId, queues, unique: false, |_this| Vec::new()),
     Attachment(Attachment, AttachmentId, attachments, unique: false,
         |this| vec![(RecordIndex::Network, this.network.as_str()), (RecordIndex::Node, this.node.as_str())]),
+    Revision(Revision, RevisionId, revisions, unique: false, |this| vec![(RecordIndex::Project, this.project.as_str())]),
+    Automation(Automation, ClusterId, automations, unique: false, |_this| Vec::new()),
 }

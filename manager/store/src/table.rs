@@ -9,8 +9,8 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     protocol::Protocol,
     spec::{
-        Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, Queue, Secret, Service, Task,
-        TaskSpec,
+        Attachment, Automation, Cluster, ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, Queue, Revision,
+        Secret, Service, Task, TaskSpec,
     },
 };
 
@@ -106,6 +106,8 @@ pub struct Tables {
     pub(crate) jobs: Table<Job>,
     pub(crate) queues: Table<Queue>,
     pub(crate) attachments: Table<Attachment>,
+    pub(crate) revisions: Table<Revision>,
+    pub(crate) automations: Table<Automation>,
     /// The definition of each service's newest task: the next task most likely has the same one.
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
@@ -159,6 +161,14 @@ macro_rules! with_kind {
             }
             $crate::RecordKind::Attachment => {
                 type $type = hoist_proto::spec::Attachment;
+                $body
+            }
+            $crate::RecordKind::Revision => {
+                type $type = hoist_proto::spec::Revision;
+                $body
+            }
+            $crate::RecordKind::Automation => {
+                type $type = hoist_proto::spec::Automation;
                 $body
             }
         }
@@ -216,6 +226,18 @@ impl Tables {
         self.queues.iter().next()
     }
 
+    /// Returns a project's revisions, the oldest first.
+    pub fn revisions_of(&self, project: &str) -> Vec<&Arc<Revision>> {
+        let mut revisions: Vec<_> = self.revisions.by(RecordIndex::Project, project).collect();
+        revisions.sort_by_key(|revision| revision.number);
+        revisions
+    }
+
+    /// Returns the record of notifications and followed images, which exists once one of them was used.
+    pub fn automation(&self) -> Option<&Arc<Automation>> {
+        self.automations.iter().next()
+    }
+
     /// Returns the cluster's own record, once it has been created.
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.clusters.iter().next()
@@ -249,7 +271,9 @@ impl Tables {
         let jobs = self.jobs.iter().cloned().map(AnyRecord::Job);
         let queues = self.queues.iter().cloned().map(AnyRecord::Queue);
         let attachments = self.attachments.iter().cloned().map(AnyRecord::Attachment);
-        let rest = jobs.chain(queues).chain(attachments);
+        let revisions = self.revisions.iter().cloned().map(AnyRecord::Revision);
+        let automations = self.automations.iter().cloned().map(AnyRecord::Automation);
+        let rest = jobs.chain(queues).chain(attachments).chain(revisions).chain(automations);
         clusters
             .chain(nodes)
             .chain(services)

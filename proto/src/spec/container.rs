@@ -42,6 +42,8 @@ pub struct ContainerSpec {
     pub stop_grace_period: Option<Duration>,
     /// The health check; `None` keeps the image's.
     pub healthcheck: Option<Healthcheck>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probes: Option<Box<super::Probes>>,
     /// Whether an init process runs as PID 1, which reaps zombies and forwards signals.
     pub init: Option<bool>,
     pub restart: RestartPolicy,

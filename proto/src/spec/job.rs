@@ -130,6 +130,8 @@ pub struct JobSpec {
     /// Set if the job runs a Slurm script.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<JobBatch>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mail: Option<super::JobMail>,
 }
 
 /// Where a job's checkpoints are stored.

@@ -31,6 +31,10 @@ pub struct UpRequest {
     /// Paths that services mount and that exist only on the client's disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_paths: Vec<String>,
+    /// The images that replace bind mounts, by path. `None` comes from a client that cannot send files: services then
+    /// keep those that they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_files: Option<BTreeMap<String, super::SentFiles>>,
     /// The inputs with which the client loaded the compose files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<super::ProjectInputs>,

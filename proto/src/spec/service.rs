@@ -60,6 +60,10 @@ pub struct ServiceSpec {
     pub update: Option<UpdateConfig>,
     pub rollback: Option<UpdateConfig>,
     pub endpoint_mode: EndpointMode,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follow: Option<Box<super::FollowPolicy>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<super::AutoscalePolicy>,
 }
 
 /// The compose file that a service comes from.
@@ -87,6 +91,9 @@ pub struct ComposeOrigin {
     /// The number of replicas in the file, which `--scale` and `service scale` override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas_in_file: Option<u32>,
+    /// False for a service from before files could be sent, which keeps its bind mounts until it is recreated anyway.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub takes_sent_files: bool,
 }
 
 /// Everything besides the compose files that determined a project, without the values of variables.

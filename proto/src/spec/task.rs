@@ -125,6 +125,9 @@ pub struct TaskSpec {
     /// The exact image, if a node of the cluster had it when the service was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<TaskImage>,
+    /// The images with the project's files that the container mounts, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mount_images: BTreeMap<String, TaskImage>,
     /// An unhealthy container is replaced as in Swarm, although the service comes from a compose file (`stack deploy`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace_unhealthy: bool,

@@ -140,6 +140,20 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        async fn find_blob(
+            &self,
+            _: Request<wire::FindBlobRequest>,
+        ) -> Result<Response<wire::FindBlobResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
+        async fn report_blobs(
+            &self,
+            _: Request<wire::ReportBlobsRequest>,
+        ) -> Result<Response<wire::ReportBlobsResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn find_image(
             &self,
             _: Request<wire::FindImageRequest>,

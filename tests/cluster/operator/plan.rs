@@ -23,7 +23,9 @@ pub enum Step {
     Up { on: &'static str },
     Release { quality: Quality, on: &'static str },
     Rollback,
+    RollbackProject,
     Scale(usize),
+    PullEverywhere,
     Drain(Target),
     Prune(Target),
     Job(Target),
@@ -50,14 +52,18 @@ pub fn round(rng: &mut Rng) -> Vec<Step> {
     }
     if rng.u8(..3) > 0 {
         let quality = [Quality::Good, Quality::Good, Quality::Crashing, Quality::Unhealthy][rng.usize(..4)];
-        let release = if rng.u8(..4) == 0 { Step::Rollback } else { Step::Release { quality, on: manager(rng) } };
+        let release = match rng.u8(..6) {
+            0 => Step::Rollback,
+            1 => Step::RollbackProject,
+            _ => Step::Release { quality, on: manager(rng) },
+        };
         steps.insert(rng.usize(..=steps.len()), release);
     }
     steps
 }
 
 fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {
-    match rng.u8(..8) {
+    match rng.u8(..9) {
         0 => vec![Step::Up { on: manager(rng) }],
         1 => vec![Step::Scale(rng.usize(1..=4))],
         2 => vec![Step::Drain(target), Step::WaitSeconds(rng.u64(..4)), Step::Prune(target)],
@@ -65,6 +71,7 @@ fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {
         4 => vec![Step::Job(target)],
         5 => vec![Step::BackupJob],
         6 => vec![Step::BackupContainer(target)],
+        7 => vec![Step::PullEverywhere],
         _ => vec![Step::Rejoin(WORKERS[rng.usize(..WORKERS.len())])],
     }
 }

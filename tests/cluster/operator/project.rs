@@ -57,10 +57,10 @@ pub fn start_lab() -> TestLab {
     lab
 }
 
-/// Writes the files of a release. Each has an image and a secret of its own.
+/// Writes the files of a release. Each has an image, a secret and a mounted file of its own.
 pub fn write_release(lab: &TestLab, number: u32, quality: Quality) {
     let command = match quality {
-        Quality::Good => "touch /healthy; exec sleep 100000",
+        Quality::Good => "cmp /release /run/secrets/release && touch /healthy; exec sleep 100000",
         Quality::Crashing => "touch /healthy; sleep 1; exit 3",
         Quality::Unhealthy => "exec sleep 100000",
     };
@@ -88,6 +88,7 @@ services:
     command: [sh, -c, '{command}']
     environment: {{QUALITY: {quality:?}, RELEASE: {number}}}
     secrets: [release]
+    volumes: ['./release:/release:ro']
     healthcheck: {{test: [CMD, test, -e, /healthy], interval: 1s, retries: 3}}
     deploy:
       replicas: 2

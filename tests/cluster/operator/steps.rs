@@ -22,7 +22,7 @@ pub struct Operator<'a> {
     lab: &'a TestLab,
     client: &'a Client,
     last_release: u32,
-    last_good_release: u32,
+    good_releases: Vec<u32>,
     /// How many jobs were submitted, successfully or not.
     submissions: u32,
     round: Round,
@@ -48,7 +48,7 @@ impl<'a> Operator<'a> {
     /// Brings the first release up.
     pub fn deploy(lab: &'a TestLab, client: &'a Client) -> Self {
         let mut operator =
-            Self { lab, client, last_release: 1, last_good_release: 1, submissions: 0, round: Round::default() };
+            Self { lab, client, last_release: 1, good_releases: vec![1], submissions: 0, round: Round::default() };
         operator.up(MANAGERS[0], 1, Quality::Good).ok();
         operator.wait_for(|| checks::converged(lab, &[]));
         operator.begin_round();
@@ -58,10 +58,13 @@ impl<'a> Operator<'a> {
     /// Takes a step; returns the error of a command that was allowed to fail.
     pub fn take(&mut self, step: Step) -> Option<String> {
         let (done, may_fail) = match step {
-            Step::Up { on } => (self.up(on, self.last_good_release, Quality::Good), false),
+            Step::Up { on } => (self.up(on, *self.good_releases.last().unwrap(), Quality::Good), false),
             Step::Release { quality, on } => (self.release(quality, on), quality != Quality::Good),
             // There may be no earlier release.
             Step::Rollback => (self.manage(&["service", "rollback", "-q", "shop_web"]), true),
+            Step::RollbackProject => (self.roll_project_back(), true),
+            // A prune may have removed the image from the managers.
+            Step::PullEverywhere => (self.manage(&["pull", "--nodes", "all", "busybox"]), true),
             Step::Scale(replicas) => (self.manage(&["service", "scale", "-d", &format!("shop_web={replicas}")]), false),
             Step::Drain(target) => (self.drain(self.node(target)), false),
             Step::Prune(target) => (self.prune(self.node(target)), false),
@@ -188,7 +191,7 @@ impl<'a> Operator<'a> {
     fn release(&mut self, quality: Quality, on: &str) -> CommandOutput {
         self.last_release += 1;
         if quality == Quality::Good {
-            self.last_good_release = self.last_release;
+            self.good_releases.push(self.last_release);
         }
         self.up(on, self.last_release, quality)
     }
@@ -201,6 +204,16 @@ impl<'a> Operator<'a> {
             self.on(on, &["import", "-c", &format!("LABEL release={release}"), "root.tar", &image]);
         }
         self.on(on, &["compose", "-f", &project::compose_file(self.lab), "up", "-d"])
+    }
+
+    /// Returns to the newest revision of a good release before the present one.
+    fn roll_project_back(&self) -> CommandOutput {
+        let history = self.manage(&["compose", "-p", "shop", "history", "--format", "{{.Revision}} {{.Images.web}}"]);
+        let mut earlier = history.stdout.lines().rev().skip(1).filter_map(|line| line.split_once(" web:"));
+        match earlier.find(|(_, release)| release.parse().is_ok_and(|release| self.good_releases.contains(&release))) {
+            Some((revision, _)) => self.manage(&["compose", "-p", "shop", "rollback", revision]),
+            None => history,
+        }
     }
 
     fn drain(&mut self, node: &'static str) -> CommandOutput {

@@ -117,6 +117,7 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
             "core",
             &[
                 "dns",
+                "echo",
                 "error",
                 "firewall",
                 "ident",
@@ -137,11 +138,13 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
                 "uplink",
             ],
         ),
+        ("echo", &["netns"]),
         (
             "networks",
             &[
                 "core",
                 "dns",
+                "echo",
                 "error",
                 "files",
                 "firewall",

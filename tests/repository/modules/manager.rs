@@ -21,7 +21,8 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         // Queries on the tables.
         ("networks", &[]),
         ("tasks", &["marks", "networks"]),
-        ("placement", &["marks", "networks", "tasks"]),
+        ("revisions", &["hash"]),
+        ("placement", &["marks", "networks", "revisions", "tasks"]),
         ("jobs", &["placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
@@ -63,6 +64,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "placement",
                 "progress",
                 "protocol_version",
+                "revisions",
                 "tasks",
             ],
         ),

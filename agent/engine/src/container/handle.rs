@@ -54,6 +54,8 @@ pub(crate) struct ContainerCell {
     pub gone: bool,
     /// Whether a call is stopping the container, so that its exit is not a failure.
     pub stopping: bool,
+    /// Whether a failed probe is ending the current run, after which the container restarts whatever its policy is.
+    pub failed_probe: bool,
     /// Clients that wait for the container to start.
     pub attached: Vec<(OwnedFd, AttachedStreamSet)>,
     /// The size of the terminal, kept for the next start.
@@ -86,6 +88,7 @@ impl ContainerHandle {
                 removed: false,
                 gone: false,
                 stopping: false,
+                failed_probe: false,
                 attached: Vec::new(),
                 size: None,
                 care: CancellationToken::new(),

@@ -10,8 +10,8 @@ use hoist_proto::unit::parse_bytes;
 use super::{job, labels, mounts};
 use crate::container::{ContainerHandle, write_json};
 use crate::inner::EngineInner;
-use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerRunState, CreatedContainer};
-use crate::record::{ContainerRecord, PlannedMount, effective};
+use crate::model::{ContainerRemoveOptions, ContainerRunState, CreatedContainer};
+use crate::record::{ContainerRecord, PlannedMount, effective, initial_health};
 use crate::spec::{capabilities, find_blocks, limits, seccomp};
 use crate::{EngineError, Result};
 
@@ -101,7 +101,7 @@ impl EngineInner {
         made.dir = true;
         self.keep_files(id, &mut spec)?;
 
-        let health = effective.healthcheck.is_some().then(ContainerHealth::default);
+        let health = initial_health(&spec, &effective);
         let record = ContainerRecord {
             version: ContainerRecord::FORMAT_VERSION,
             id: id.clone(),

@@ -24,6 +24,7 @@ impl EngineInner {
     /// Monitors a running container until it exits.
     pub(crate) fn spawn_exit_monitor(self: &Arc<Self>, handle: &Arc<ContainerHandle>, channel: SupervisorChannel) {
         self.check_health(handle);
+        self.run_probes(handle);
         let (engine, handle) = (self.clone(), handle.clone());
         self.tasks.spawn(async move {
             let exit = engine.watch(&handle, &channel).await;
@@ -93,7 +94,9 @@ impl EngineInner {
         let ran = exit.finished_at.duration_since(exit.started_at).as_secs().max(0);
         let died = actor(handle, &[("exitCode", exit.code.to_string()), ("execDuration", ran.to_string())]);
         let end = |cell: &mut ContainerCell| {
-            let next = next_restart_delay(cell, record.spec.restart, &exit);
+            let policy =
+                if std::mem::take(&mut cell.failed_probe) { RestartPolicy::Always } else { record.spec.restart };
+            let next = next_restart_delay(cell, policy, &exit);
             let state = &mut cell.state;
             state.pid = None;
             state.exit_code = Some(exit.code);

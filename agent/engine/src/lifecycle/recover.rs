@@ -16,8 +16,8 @@ use crate::Result;
 use crate::container::{ContainerHandle, make_private, read_json};
 use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
-use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerRunState, ContainerStatus};
-use crate::record::ContainerRecord;
+use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus};
+use crate::record::{ContainerRecord, initial_health};
 
 /// Recovers all containers. An error in one container is logged and does not affect the others.
 pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
@@ -105,7 +105,7 @@ fn load(engine: &EngineInner, id: &ContainerId) -> Option<ContainerHandle> {
     restrict_permissions(&dir);
     // A container that was never started has no state file.
     let fresh = || ContainerRunState {
-        health: record.effective.healthcheck.is_some().then(ContainerHealth::default),
+        health: initial_health(&record.spec, &record.effective),
         ..ContainerRunState::default()
     };
     let state: ContainerRunState = read_json(&dir.join("state.json")).unwrap_or_else(fresh);

@@ -84,6 +84,21 @@ impl EngineInner {
         Ok(())
     }
 
+    /// Ends the current run of a container whose probe has failed. It is then restarted, with the usual delays.
+    pub(crate) async fn end_for_restart(&self, handle: &ContainerHandle) -> Result<()> {
+        let record = handle.record();
+        let run = handle.change_in_memory(|cell| {
+            cell.failed_probe = cell.state.status.is_up();
+            cell.exits
+        });
+        self.signal(handle, stop_signal(&record.effective)?).await?;
+        let ended = handle.wait_until(|cell| (cell.exits > run).then_some(()));
+        match tokio::time::timeout(record.effective.stop_timeout.unwrap_or(DEFAULT_STOP_TIMEOUT), ended).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.signal(handle, SIGKILL_NUMBER).await,
+        }
+    }
+
     /// Marks a running container as stopping and returns how many runs have ended before. Returns `None` if it has just
     /// exited by itself, and cancels a restart that was to follow.
     pub(super) fn mark_stopping(&self, handle: &ContainerHandle) -> Option<u64> {

@@ -55,7 +55,7 @@ impl EngineInner {
         });
     }
 
-    async fn note_health(
+    pub(super) async fn note_health(
         self: &Arc<Self>,
         handle: &ContainerHandle,
         check: &Healthcheck,

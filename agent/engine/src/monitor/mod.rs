@@ -1,4 +1,6 @@
-//! Monitoring of running containers: health checks and hooks.
+//! Monitoring of running containers: health checks, probes and hooks.
 
 mod health;
 mod hooks;
+mod probe_request;
+mod probes;

@@ -143,6 +143,9 @@ fn own(spec: &ContainerSpec, image: &ContainerConfig) -> Vec<String> {
 
 /// Merges the container's settings over the image's; returns `None` if there is nothing to run.
 fn healthcheck(spec: &ContainerSpec, image: &ContainerConfig) -> Result<Option<Healthcheck>> {
+    if spec.probes.as_ref().is_some_and(|probes| probes.ready.is_some()) {
+        return Ok(None);
+    }
     let check = match (spec.healthcheck.clone(), image.healthcheck.clone()) {
         (None, base) => base,
         (Some(own), None) => Some(own),

@@ -8,7 +8,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount};
 use serde::{Deserialize, Serialize};
 
-use crate::model::{EffectiveConfig, SelinuxLabels};
+use crate::model::{ContainerHealth, EffectiveConfig, SelinuxLabels};
 
 pub(crate) use effective::{effective, signal_number, stop_signal};
 pub(crate) use links::{DEFAULT_NETWORK, links};
@@ -51,4 +51,10 @@ impl ContainerRecord {
         // Do not use the effective labels: an image that was committed from a task's container has this label too.
         self.spec.labels.contains_key(hoist_proto::label::TASK)
     }
+}
+
+/// Returns the health with which a container begins, if a check or a probe determines one.
+pub(crate) fn initial_health(spec: &ContainerSpec, effective: &EffectiveConfig) -> Option<ContainerHealth> {
+    let is_probed = spec.probes.as_ref().is_some_and(|probes| probes.ready.is_some() || probes.startup.is_some());
+    (effective.healthcheck.is_some() || is_probed).then(Default::default)
 }

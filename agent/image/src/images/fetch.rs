@@ -12,6 +12,14 @@ use crate::error::Error;
 use crate::registry::{RegistryEndpoint, server_error, with_retries, with_timeout};
 
 impl ImageStore {
+    /// Returns a client for a server (`host[:port]`), with the proxies and certificates that apply to registries.
+    ///
+    /// # Errors
+    /// Fails if these settings are invalid.
+    pub fn http_client(&self, authority: &str) -> Result<reqwest::Client, Error> {
+        Ok(self.inner.registries.host(authority)?.client)
+    }
+
     /// Downloads a file over HTTP or HTTPS with the same settings as for registries, but without their credentials:
     /// `auth` is a complete `Authorization` header, which is not sent to other hosts. Returns when the file was last
     /// modified (seconds since 1970), if the server says so. `report` receives the bytes so far, and the total if it is

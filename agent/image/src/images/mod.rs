@@ -3,6 +3,7 @@
 mod artifact;
 mod built;
 mod builtin;
+mod cached;
 mod changes;
 mod collect;
 mod commit;
@@ -45,6 +46,7 @@ use crate::store::{BlobStore, DigestPins, LayerDirs, MountEpoch, StateFile, sync
 
 pub use artifact::{CacheLocation, CacheManifest};
 pub use built::{BuildLayer, BuiltImageOptions, BuiltLayer, ImageLease, LayerArchive};
+pub use cached::CachedImage;
 pub use index::{IndexFormat, IndexImage};
 pub use peers::{PeerBlob, PeerManifest};
 pub use types::*;

@@ -2,16 +2,27 @@
 //! from this store, and from which machines images can be pulled instead of a registry.
 
 use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::stream;
+use futures_util::stream::Stream;
 use hoist_oci::{AnyManifest, Digest, ImageId};
 
 use super::{Image, ImageStore};
 use crate::error::Error;
 use crate::reference::Reference;
+use crate::registry::{ArrivingBlob, BlobDirectory};
 use crate::store::{DigestPin, MAX_DOCUMENT_BYTES};
 
 /// The prefix of tags that request an image by its id.
 const ID_TAG_PREFIX: &str = "id-";
+const PEER_CHUNK_BYTES: u64 = 256 << 10;
+/// How often a reader that has caught up with a download looks for more.
+const GROWTH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A manifest for another machine.
 #[derive(Debug, Clone)]
@@ -21,12 +32,55 @@ pub struct PeerManifest {
     pub digest: Digest,
 }
 
-/// A blob for another machine; it is kept while this exists.
+/// A blob for another machine; it is kept while this exists. It may still be downloading.
 #[allow(missing_debug_implementations)] // a pin has nothing to show
 pub struct PeerBlob {
-    pub file: File,
     pub size: u64,
+    file: Arc<File>,
+    digest: Digest,
+    images: ImageStore,
     _pin: DigestPin,
+}
+
+impl PeerBlob {
+    /// Returns the bytes from `offset` on, as they arrive.
+    pub fn read(self, offset: u64) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        stream::try_unfold((self, offset), |(blob, offset)| async move {
+            if offset >= blob.size {
+                return Ok(None);
+            }
+            let (file, end) = (blob.file.clone(), blob.wait_beyond(offset).await?);
+            let chunk = hoist_toolbox::blocking(move || {
+                let mut chunk = vec![0; (end - offset).min(PEER_CHUNK_BYTES) as usize];
+                file.read_exact_at(&mut chunk, offset).map(|()| Bytes::from(chunk))
+            });
+            let chunk = chunk.await?;
+            let offset = offset + chunk.len() as u64;
+            Ok(Some((chunk, (blob, offset))))
+        })
+    }
+
+    /// Waits until more than `offset` bytes may be sent, and returns how many.
+    async fn wait_beyond(&self, offset: u64) -> io::Result<u64> {
+        let inner = &self.images.inner;
+        loop {
+            // A download is listed until its blob is stored, so the order of the two checks matters.
+            if !inner.registries.exchange.arriving().contains_key(&self.digest) {
+                return inner
+                    .blobs
+                    .size(&self.digest)
+                    .map(|_| self.size)
+                    .ok_or(io::ErrorKind::ConnectionAborted.into());
+            }
+            // The last byte waits for the digest's check, so that no reader completes a copy of wrong bytes before this
+            // node has corrected them.
+            let end = self.file.metadata()?.len().min(self.size - 1);
+            if end > offset {
+                return Ok(end);
+            }
+            tokio::time::sleep(GROWTH_POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// Returns the tag that requests an image by its id.
@@ -72,9 +126,40 @@ impl ImageStore {
         let missing = || Error::NotFound(digest.to_owned());
         let digest: Digest = digest.parse().map_err(|_| missing())?;
         let pin = self.inner.pins.pin(&digest);
-        let size = self.inner.blobs.size(&digest).ok_or_else(missing)?;
-        let file = self.inner.blobs.open_blob(&digest)?.into_parts().0;
-        Ok(PeerBlob { file, size, _pin: pin })
+        let arriving = self.inner.registries.exchange.arriving().get(&digest).map(|arriving| arriving.size);
+        let growing =
+            arriving.and_then(|size| Some((File::open(self.inner.blobs.partial(&digest).path()).ok()?, size)));
+        let (file, size) = match growing {
+            Some(growing) => growing,
+            None => {
+                let size = self.inner.blobs.size(&digest).ok_or_else(missing)?;
+                (self.inner.blobs.open_blob(&digest)?.into_parts().0, size)
+            }
+        };
+        Ok(PeerBlob { size, file: Arc::new(file), digest, images: self.clone(), _pin: pin })
+    }
+
+    /// Sets what downloads ask for other nodes that have their blobs.
+    pub fn set_blob_directory(&self, directory: Option<Arc<dyn BlobDirectory>>) {
+        self.inner.registries.exchange.set_directory(directory);
+    }
+
+    /// Returns the digests of all stored blobs. Blocks.
+    ///
+    /// # Errors
+    /// Fails if their directory cannot be read.
+    pub fn stored_blobs(&self) -> Result<Vec<Digest>, Error> {
+        self.inner.blobs.list()
+    }
+
+    /// Returns the downloads in progress, each with the number of bytes that it has.
+    pub fn arriving_blobs(&self) -> Vec<(Digest, ArrivingBlob, u64)> {
+        let arriving = self.inner.registries.exchange.arriving().clone();
+        let with_length = |(digest, blob)| {
+            let length = std::fs::metadata(self.inner.blobs.partial(&digest).path()).map_or(0, |file| file.len());
+            (digest, blob, length)
+        };
+        arriving.into_iter().map(with_length).collect()
     }
 
     /// Gives the image with this id a name and returns it, if it exists here.

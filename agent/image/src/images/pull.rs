@@ -128,14 +128,26 @@ impl ImageStore {
     /// Returns the digest that a name has at its registry. Where the registry states it, nothing is fetched, and Docker
     /// Hub does not count the request as a pull.
     #[hoist_toolbox::boxed]
-    pub async fn remote_digest(&self, reference: &Reference) -> Result<Digest, Error> {
+    pub async fn remote_digest(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryCredentials>,
+    ) -> Result<Digest, Error> {
         let reference = reference.clone().with_default_tag();
-        let repository = self.inner.registries.repository(&reference, None, false).await?;
+        let repository = self.inner.registries.repository(&reference, auth, false).await?;
         let tag = wanted_tag(&reference);
         match repository.head_manifest(&tag).await? {
             Some((digest, _)) => Ok(digest),
             None => Ok(repository.manifest(&tag).await?.digest),
         }
+    }
+
+    /// Returns the id of the image that a pull of a name would bring.
+    #[hoist_toolbox::boxed]
+    pub async fn remote_id(&self, reference: &Reference, options: &PullOptions) -> Result<ImageId, Error> {
+        let reference = reference.clone().with_default_tag();
+        let repository = self.inner.registries.repository(&reference, options.auth.clone(), false).await?;
+        Ok(self.resolve(&repository, &reference, options.platform.as_ref()).await?.manifest.config.digest)
     }
 
     /// Returns the descriptor that a name has at its registry, and the platforms of its images.

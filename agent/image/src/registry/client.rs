@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use super::auth::Authenticator;
 use super::credentials::stored_credentials;
 use super::endpoint::RegistryEndpoint;
+use super::exchange::BlobExchange;
 use super::repository::Repository;
 use super::retry::RetryCounter;
 use super::scope;
@@ -22,11 +23,16 @@ use crate::reference::{DEFAULT_DOMAIN, Reference};
 pub(crate) struct RegistryPool {
     options: RwLock<Arc<ImageStoreOptions>>,
     endpoints: Mutex<HashMap<String, Arc<RegistryEndpoint>>>,
+    pub(crate) exchange: Arc<BlobExchange>,
 }
 
 impl RegistryPool {
     pub(crate) fn new(options: ImageStoreOptions) -> RegistryPool {
-        RegistryPool { options: RwLock::new(Arc::new(options)), endpoints: Mutex::new(HashMap::new()) }
+        RegistryPool {
+            options: RwLock::new(Arc::new(options)),
+            endpoints: Mutex::new(HashMap::new()),
+            exchange: Arc::default(),
+        }
     }
 
     /// Returns an endpoint for a host that is not a registry, with the settings for registries.
@@ -65,7 +71,7 @@ impl RegistryPool {
         }
         let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &options)).await?;
         sites.push(RegistrySession::new(endpoint, Authenticator::new(auth, scopes()), false));
-        Ok(Repository::new(reference, sites, options.max_attempts))
+        Ok(Repository::new(reference, sites, options, self.exchange.clone()))
     }
 
     /// Returns a repository that other nodes of the cluster serve, and then (unless `peers_only`) its registry.
@@ -83,7 +89,7 @@ impl RegistryPool {
             sites.push(RegistrySession::new(endpoint, Authenticator::new(None, Vec::new()), true));
         }
         if peers_only {
-            return Ok(Repository::new(reference, sites, options.max_attempts));
+            return Ok(Repository::new(reference, sites, options, self.exchange.clone()));
         }
         let mut repository = self.repository(reference, auth, false).await?;
         repository.prepend_sites(sites);

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use fs_err as fs;
 use hoist_oci::{Descriptor, DigestHasher};
-use http::{StatusCode, header};
+
+use futures_util::TryStreamExt;
 use tokio::sync::mpsc;
 
 use super::growing_file::GrowingFile;
 use super::repository::Repository;
 use super::retry::wait;
+use super::route::BlobRoute;
 use crate::blocking::blocking;
 use crate::error::Error;
 use crate::store::{BlobStore, PartialBlob};
@@ -49,11 +51,15 @@ pub(crate) async fn download(
     let guard = FailOnDrop(tail);
     let partial = blobs.partial(&descriptor.digest);
     let mut fresh = fs::metadata(partial.path()).map_or(true, |m| m.len() == 0);
+    partial.create()?;
+    let mut route = BlobRoute::new(repository, descriptor);
     loop {
-        match transfer(repository, &partial, descriptor, tail, report).await {
+        match transfer(repository, &mut route, &partial, descriptor, tail, report).await {
             Ok(()) => break,
-            // The corrupt part may come from an earlier transfer or from a mirror, so start again from the beginning.
-            Err(Error::Corrupt { .. } | Error::Size { .. }) if repository.disable_mirrors() || !fresh => {
+            // The corrupt part may come from a peer, a mirror or an earlier transfer, so start again from the beginning.
+            Err(Error::Corrupt { .. } | Error::Size { .. })
+                if route.reject() || repository.disable_mirrors() || !fresh =>
+            {
                 partial.empty()?;
                 tail.restart();
                 fresh = true;
@@ -74,6 +80,7 @@ pub(crate) async fn download(
 
 async fn transfer(
     repository: &Repository,
+    route: &mut BlobRoute<'_>,
     partial: &PartialBlob,
     descriptor: &Descriptor,
     tail: &GrowingFile,
@@ -90,10 +97,15 @@ async fn transfer(
         report(DownloadProgress::Bytes(state.written));
         tail.grown_to(state.written);
         let before = state.written;
-        let (next, result) = attempt(repository, partial, descriptor, state, expected, tail, report).await?;
+        let (next, result) = attempt(route, partial, descriptor, state, tail, report).await?;
         state = next;
         if state.written == expected {
             break;
+        }
+        if route.fail_over() {
+            let error = result.err().map(|error| error.to_string());
+            tracing::info!(%digest, written = state.written, error, "download continues another way");
+            continue;
         }
         breaks += 1;
         if state.written > before {
@@ -126,32 +138,25 @@ async fn transfer(
 
 /// Makes one request. The outer error is the disk's; the inner result is that of the transfer.
 async fn attempt(
-    repository: &Repository,
+    route: &mut BlobRoute<'_>,
     partial: &PartialBlob,
     descriptor: &Descriptor,
     mut state: DownloadState,
-    expected: u64,
     tail: &GrowingFile,
     report: &(dyn Fn(DownloadProgress) + Send + Sync),
 ) -> Result<(DownloadState, Result<(), Error>), Error> {
-    let digest = &descriptor.digest;
-    let mut arriving = match repository.blob(descriptor, state.written).await {
+    let (expected, digest) = (descriptor.size, &descriptor.digest);
+    let mut arriving = match route.open(state.written).await {
         Ok(arriving) => arriving,
         Err(error) => return Ok((state, Err(error))),
     };
-    let answer = &arriving.answer;
-    // A server without support for ranges starts from the beginning, and one that cannot satisfy this range has a
-    // different blob.
-    let continues = answer.status() == StatusCode::PARTIAL_CONTENT && range_start(answer) == Some(state.written);
-    if state.written > 0 && !continues {
+    if !arriving.continues {
         tail.restart();
         let path = partial.path().to_owned();
         state.file.set_len(0).and_then(|()| state.file.rewind()).map_err(|e| Error::io("empty", path, e))?;
         state = DownloadState { file: state.file, hasher: DigestHasher::new(digest.algorithm()), written: 0 };
-        if answer.status() != StatusCode::OK {
-            return Ok((state, Ok(())));
-        }
     }
+    let base = state.written;
     // Another thread hashes and writes the previous chunks while the next ones arrive.
     let (chunks, queue) = mpsc::channel::<Bytes>(MAX_QUEUED_CHUNKS);
     let path = partial.path().to_owned();
@@ -163,9 +168,9 @@ async fn attempt(
     };
     let mut received = 0u64;
     let mut reported = Instant::now();
-    let base = expected.saturating_sub(answer.content_length().unwrap_or(expected));
+
     let result = loop {
-        match arriving.chunk().await {
+        match arriving.chunks.try_next().await {
             Ok(Some(chunk)) => {
                 received += chunk.len() as u64;
                 if chunks.send(chunk).await.is_err() {
@@ -210,12 +215,6 @@ fn write(
         tail.grown_to(state.written);
     }
     Ok(state)
-}
-
-/// Returns the start of the response's range (`Content-Range: bytes 5-9/10`).
-fn range_start(answer: &reqwest::Response) -> Option<u64> {
-    let value = answer.headers().get(header::CONTENT_RANGE)?.to_str().ok()?;
-    value.strip_prefix("bytes ")?.split('-').next()?.trim().parse().ok()
 }
 
 struct FailOnDrop<'a>(&'a GrowingFile);

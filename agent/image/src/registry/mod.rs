@@ -1,8 +1,8 @@
 //! Registries: the OCI distribution specification's client side, with Docker's authentication.
 //!
 //! `client` finds the registry and mirrors that serve a repository, `site` sends requests to one of them, and
-//! `repository`, `download`, `upload` and `send` contain the operations. Only `retry` decides what happens after a
-//! failure.
+//! `repository`, `download`, `upload` and `send` contain the operations. Only `retry` decides when a request is
+//! repeated. `route` chooses whether a download comes from the registry or, by `exchange`, from another node.
 
 mod answer;
 mod auth;
@@ -12,11 +12,14 @@ mod client;
 mod credentials;
 mod download;
 mod endpoint;
+mod exchange;
 mod growing_file;
 mod proxy;
+mod ranges;
 mod remote;
 mod repository;
 mod retry;
+mod route;
 mod scope;
 mod send;
 mod site;
@@ -31,6 +34,7 @@ pub(crate) use client::RegistryPool;
 pub use credentials::stored_credentials;
 pub(crate) use download::{DownloadProgress, download};
 pub(crate) use endpoint::{RegistryEndpoint, with_timeout};
+pub use exchange::{ArrivingBlob, BlobDirectory, BlobQuery, BlobSource};
 pub(crate) use growing_file::GrowingFile;
 pub use remote::{RemoteManifest, RemoteRegistryClient};
 pub(crate) use repository::{RawManifest, Repository};

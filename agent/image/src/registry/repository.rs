@@ -8,10 +8,12 @@ use reqwest::{RequestBuilder, Response};
 
 use super::answer::verify;
 use super::endpoint::with_timeout;
+use super::exchange::BlobExchange;
 use super::retry::{EndpointHealth, RetryCounter, with_retries};
 use super::scope;
 use super::site::{RegistryRequest, RegistrySession, RequestPurpose};
 use crate::error::Error;
+use crate::options::ImageStoreOptions;
 use crate::progress::{LayerPhase, PullEvent, TransferProgress, silent};
 use crate::reference::Reference;
 use crate::store::MAX_DOCUMENT_BYTES;
@@ -21,7 +23,8 @@ pub(crate) struct Repository {
     reference: Reference,
     /// The mirrors in the order in which they are tried, followed by the registry itself.
     sites: Vec<RegistrySession>,
-    max_attempts: u32,
+    options: Arc<ImageStoreOptions>,
+    exchange: Arc<BlobExchange>,
     progress: Arc<dyn TransferProgress>,
 }
 
@@ -41,8 +44,21 @@ pub(crate) struct BlobResponse<'a> {
 }
 
 impl Repository {
-    pub(super) fn new(reference: &Reference, sites: Vec<RegistrySession>, max_attempts: u32) -> Repository {
-        Repository { reference: reference.clone(), sites, max_attempts: max_attempts.max(1), progress: silent() }
+    pub(super) fn new(
+        reference: &Reference,
+        sites: Vec<RegistrySession>,
+        options: Arc<ImageStoreOptions>,
+        exchange: Arc<BlobExchange>,
+    ) -> Repository {
+        Repository { reference: reference.clone(), sites, options, exchange, progress: silent() }
+    }
+
+    pub(super) fn options(&self) -> &ImageStoreOptions {
+        &self.options
+    }
+
+    pub(super) fn exchange(&self) -> &BlobExchange {
+        &self.exchange
     }
 
     /// Adds sites that are asked before the others.
@@ -114,7 +130,7 @@ impl Repository {
     }
 
     pub(super) fn attempts(&self) -> RetryCounter {
-        RetryCounter::new(&self.main_site().endpoint.policy, self.max_attempts)
+        RetryCounter::new(&self.main_site().endpoint.policy, self.options.max_attempts.max(1))
     }
 
     /// Repeats a request as long as that may help, and reports the pauses under `id`.
@@ -224,10 +240,15 @@ impl Repository {
 
     /// Starts to fetch a blob from `offset` on. The response is a success, or 416 if the blob has no such range.
     pub(crate) async fn blob(&self, blob: &Descriptor, offset: u64) -> Result<BlobResponse<'_>, Error> {
+        self.blob_range(blob, (offset > 0).then(|| format!("bytes={offset}-"))).await
+    }
+
+    /// Like [`Self::blob`], with the value of a `Range` header.
+    pub(super) async fn blob_range(&self, blob: &Descriptor, range: Option<String>) -> Result<BlobResponse<'_>, Error> {
         let path = self.path(&format!("blobs/{}", blob.digest));
-        let with = |request: RequestBuilder| match offset {
-            0 => request,
-            _ => request.header(header::RANGE, format!("bytes={offset}-")),
+        let with = |request: RequestBuilder| match &range {
+            None => request,
+            Some(range) => request.header(header::RANGE, range),
         };
         let mut last = None;
         for site in self.sites() {
@@ -266,6 +287,13 @@ impl Repository {
 }
 
 impl BlobResponse<'_> {
+    /// Returns whether the response is a range that begins at this offset (`Content-Range: bytes 5-9/10`).
+    pub(super) fn begins_at(&self, offset: u64) -> bool {
+        let range = self.answer.headers().get(header::CONTENT_RANGE).and_then(|value| value.to_str().ok());
+        let start = range.and_then(|range| range.strip_prefix("bytes ")?.split('-').next()?.trim().parse().ok());
+        self.answer.status() == StatusCode::PARTIAL_CONTENT && start == Some(offset)
+    }
+
     /// Returns the next bytes; `None` at the end.
     pub(crate) async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, Error> {
         let endpoint = &self.site.endpoint;

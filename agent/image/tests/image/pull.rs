@@ -201,6 +201,42 @@ async fn interrupted_download_resumes_at_its_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn large_layer_is_read_in_ranges_and_in_one_piece_after_an_error() {
+    let registry = LocalRegistry::start();
+    let data = noise(1, 2 << 20);
+    publish(&registry.name("big:1"), &[("data", &data)]).await;
+    for fault in [ResponseFault::None, ResponseFault::CutAfter(10)] {
+        let is_faulty = !matches!(fault, ResponseFault::None);
+        let mut fault = Some(fault);
+        let proxy = FaultProxy::before(registry.port, move |line| {
+            fault.take_if(|_| line.contains("bytes=500000-599999")).unwrap_or(ResponseFault::None)
+        });
+        let store = TempImageStore::with(ImageStoreOptions { range_bytes: 100_000, ..Default::default() }).await;
+        let image = store.images.pull(&at(proxy.port, "big:1"), PullOptions::default(), quiet()).await.unwrap();
+        assert_eq!(fs_err::read(image.layer_dirs[0].join("data")).unwrap(), data);
+        let counts = (proxy.count("bytes=500010-"), proxy.count("bytes=1900000-1999999"));
+        assert_eq!(counts, if is_faulty { (1, 0) } else { (0, 1) }, "{:?}", proxy.requests);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_layer_arrives_from_a_registry_that_ignores_or_limits_ranges() {
+    for status in [None, Some(429)] {
+        let registry = faulty_registry::MockRegistry::start();
+        let data = noise(1, 1 << 20);
+        registry.image("big:1", &[&data], |_, _| {});
+        // It only knows ranges without an end.
+        registry.misbehave(move |request| {
+            let is_bounded = request.header("range").ends_with(|c: char| c.is_ascii_digit());
+            status.filter(|_| is_bounded).map(faulty_registry::MockResponse::new)
+        });
+        let store = TempImageStore::with(ImageStoreOptions { range_bytes: 10_000, ..Default::default() }).await;
+        let image = store.images.pull(&registry.name("big:1"), PullOptions::default(), quiet()).await.unwrap();
+        assert_eq!(fs_err::read(image.layer_dirs[0].join("data")).unwrap(), data);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn truncated_blob_is_reported_and_next_pull_resumes_it() {
     let registry = LocalRegistry::start();
     publish(&registry.name("big:1"), &[("data", &noise(2, 2 << 20))]).await;

@@ -7,6 +7,7 @@ mod attach;
 mod balance;
 mod bridge;
 mod config;
+mod data_path;
 mod direct;
 mod endpoint;
 mod host;

@@ -63,6 +63,8 @@ pub enum ComposeCommand {
     Exec(ExecArgs),
     /// Export the file system of a service's container as a tar archive.
     Export(ExportArgs),
+    /// List the revisions of the project.
+    History(HistoryArgs),
     /// List the images that the project's containers use.
     Images(ImagesArgs),
     /// Send a signal to the containers of services.
@@ -86,6 +88,8 @@ pub enum ComposeCommand {
     Push(PushArgs),
     /// Restart the containers of services.
     Restart(RestartArgs),
+    /// Return the project to an earlier revision: its images, files and settings.
+    Rollback(RollbackArgs),
     /// Remove the stopped containers of services.
     Rm(RmArgs),
     /// Run a one-off command in a new container for a service.
@@ -317,6 +321,24 @@ pub struct LogsArgs {
     /// Show timestamps.
     #[arg(short, long)]
     pub timestamps: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist compose history --format json")]
+pub struct HistoryArgs {
+    /// Output format: `table`, `json` or a Go template.
+    #[arg(long, default_value = "table")]
+    pub format: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  hoist compose rollback\n  hoist compose rollback --wait 3")]
+pub struct RollbackArgs {
+    /// Number of the revision; by default the one before the newest.
+    pub revision: Option<u64>,
+    /// Wait until the services are running and healthy.
+    #[arg(long)]
+    pub wait: bool,
 }
 
 #[derive(Debug, Args)]

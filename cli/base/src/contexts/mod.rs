@@ -26,6 +26,12 @@ pub struct DaemonSelection {
     pub tls: Option<TlsFiles>,
 }
 
+/// Returns whether a flag or a variable selects the daemon, and not the stored current context.
+pub fn is_explicit(choice: &DaemonSelection) -> bool {
+    let variables = ["HOIST_HOST", "DOCKER_HOST", "HOIST_CONTEXT", "DOCKER_CONTEXT"];
+    choice.context.is_some() || choice.host.is_some() || variables.into_iter().any(|name| env(name).is_some())
+}
+
 /// Returns the name of the current context.
 ///
 /// # Errors

@@ -33,10 +33,20 @@ pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
 /// Lists the services that match the filters.
 #[hoist_toolbox::boxed(local)]
 pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, quiet: bool) -> CommandResult {
-    let services = list(cx, filters).await?;
-    let rows = services.iter().map(row).collect();
-    SERVICE_LIST.print(cx.printer, format, quiet, false, rows)?;
+    let is_overview = cx.printer.out_is_terminal() && filters.is_none() && format.is_none() && !quiet;
+    let (hidden, services): (Vec<_>, Vec<_>) =
+        list(cx, filters).await?.into_iter().partition(|service| is_overview && is_idle_job(service));
+    SERVICE_LIST.print(cx.printer, format, quiet, false, services.iter().map(row).collect())?;
+    if !hidden.is_empty() {
+        cx.printer
+            .say(format!("Jobs that are not running are left out ({}); hoist job ls -a lists them.", hidden.len()));
+    }
     Ok(Exit::OK)
+}
+
+fn is_idle_job(service: &dto::Service) -> bool {
+    service.spec.labels.contains_key(hoist_proto::label::JOB)
+        && service.service_status.as_ref().is_some_and(|status| status.running_tasks == 0)
 }
 
 /// Returns services with their numbers of tasks, sorted by name.

@@ -10,6 +10,8 @@ use hoist_compose::model::{MountKind, Project};
 use hoist_convert::own_paths;
 use hoist_proto::spec::PathState;
 
+use super::sent_files::FileShipment;
+
 /// The sources that did not exist before the containers were created.
 pub struct MissingBindSources(Vec<PathBuf>);
 
@@ -34,43 +36,53 @@ impl MissingBindSources {
     }
 }
 
-/// Rejects bind mounts of project files that exist on this machine but not on the daemon's machine.
+/// Chooses the project's files that are sent to the daemon, and rejects bind mounts of others that exist on this machine
+/// but not on the daemon's.
 ///
 /// # Errors
 /// Returns an error that names the first such path, unless its service is constrained to certain nodes, which may have
 /// the path.
-pub async fn check_daemon(context: &Context, project: &Project) -> Result<(), Failure> {
-    let mut paths = own_paths(project);
-    paths.retain(|path| PathState::of(path) == PathState::Present);
+pub(super) async fn check_daemon(context: &Context, project: &Project) -> Result<FileShipment, Failure> {
+    let mounts = project.services.values().flat_map(|service| &service.volumes);
+    let sources = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.as_ref());
+    let paths: Vec<&String> =
+        sources.filter(|path| Path::new(path).starts_with(&project.working_dir) && Path::new(path).exists()).collect();
     if paths.is_empty() {
-        return Ok(());
+        return Ok(FileShipment::default());
     }
     // Daemons of earlier releases do not have this route.
     let there: BTreeMap<String, PathState> =
         context.client.post("/hoist/v1/paths").json(&paths)?.read().await.unwrap_or_default();
+    let (shipment, own) = (FileShipment::plan(context, project, &there).await?, own_paths(project));
     for service in project.services.values() {
         let is_constrained = service.deploy.as_ref().is_some_and(|deploy| !deploy.placement.constraints.is_empty());
-        for path in service.volumes.iter().filter_map(|mount| mount.source.as_ref()) {
+        for (mount, path) in service.volumes.iter().filter_map(|mount| Some((mount, mount.source.as_ref()?))) {
+            let is_sent = mount.read_only && shipment.image_for(&service.name, path).is_some();
+            if is_sent || !own.contains(path) || PathState::of(path) != PathState::Present {
+                continue;
+            }
             let mounts = format!("service {} mounts {}", service.name, shown(Path::new(path), &project.working_dir));
-            match there.get(path) {
-                Some(PathState::Missing) if !is_constrained => {
+            let refusal = shipment.refused.get(path).map(|why| format!("it cannot be sent, because {why}"));
+            match (there.get(path), refusal) {
+                (Some(PathState::Missing), refusal) if !is_constrained => {
+                    let first =
+                        refusal.unwrap_or_else(|| "only paths that all services mount with :ro are sent".into());
                     return Err(Failure::new(format!("{mounts}, which is on this machine but not on the daemon's"))
-                        .hint(format!(
-                            "use configs or secrets, COPY the files into the image, or create {path} on that machine"
-                        )));
+                        .hint(format!("{first}; use a named volume, COPY the files into the image, or create {path} on that machine")));
                 }
-                Some(PathState::Missing | PathState::Empty) => {
+                (Some(PathState::Missing | PathState::Empty), _) => {
                     context.printer.warn(format!("{mounts}, whose files are on this machine but not on the daemon's"))
                 }
-                Some(PathState::Present) | None => {}
+                (_, Some(refusal)) => context.printer.warn(format!("{mounts} from the daemon's machine; {refusal}")),
+                (_, None) => {}
             }
         }
     }
-    Ok(())
+    Ok(shipment)
 }
 
 /// Formats a path as it probably is in the compose file.
-fn shown(path: &Path, directory: &Path) -> String {
+pub(super) fn shown(path: &Path, directory: &Path) -> String {
     match path.strip_prefix(directory) {
         Ok(rest) => format!("./{}", rest.display()),
         Err(_) => path.display().to_string(),

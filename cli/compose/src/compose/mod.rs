@@ -25,8 +25,10 @@ mod ps;
 mod publish;
 mod pull;
 mod remote;
+mod revisions;
 mod rows;
 mod run;
+mod sent_files;
 mod up;
 mod watch;
 
@@ -112,6 +114,7 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
         ComposeCommand::Events(flags) => events::run(context, project, flags).await,
         ComposeCommand::Exec(flags) => one::exec(context, project, flags).await,
         ComposeCommand::Export(flags) => one::export(context, project, flags).await,
+        ComposeCommand::History(flags) => revisions::history(context, project, flags).await,
         ComposeCommand::Images(flags) => ps::images(context, project, flags).await,
         ComposeCommand::Kill(flags) => lifecycle::kill(context, project, flags).await,
         ComposeCommand::Logs(flags) => logs::run(context, project, flags).await,
@@ -124,6 +127,7 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
         ComposeCommand::Push(flags) => pull::push(context, project, flags).await,
         ComposeCommand::Restart(flags) => lifecycle::restart(context, project, flags).await,
         ComposeCommand::Rm(flags) => lifecycle::rm(context, project, flags).await,
+        ComposeCommand::Rollback(flags) => revisions::rollback(context, project, flags).await,
         ComposeCommand::Run(flags) => run::run(context, project, flags).await,
         ComposeCommand::Scale(flags) => up::scale(context, project, flags).await,
         ComposeCommand::Start(flags) => lifecycle::start(context, project, flags).await,

@@ -7,7 +7,10 @@ use std::{
 };
 
 use hoist_cli_base::{Context, failure::Failure, spec::CallerEnvironment};
-use hoist_compose::{ConfigFile, LoadOptions, ServiceErrorPolicy, load, model::Project};
+use hoist_compose::{
+    ConfigFile, LoadOptions, ServiceErrorPolicy, load,
+    model::{Project, hoist_keys},
+};
 use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
@@ -66,6 +69,16 @@ pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Fa
 /// Returns the options from the flags and the process's environment.
 pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Failure> {
     let files = args.files.iter().map(|path| config_file(context, args, path)).collect::<Result<_, _>>()?;
+    options_with(args, files)
+}
+
+/// Returns the context that the project's files name, if they are files on this machine.
+pub fn context(args: &ProjectArgs) -> Option<String> {
+    let files = args.files.iter().cloned().map(ConfigFile::Path).collect();
+    hoist_compose::context_of(&options_with(args, files).ok()?)
+}
+
+fn options_with(args: &ProjectArgs, files: Vec<ConfigFile>) -> Result<LoadOptions, Failure> {
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
     let mut env = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
@@ -204,5 +217,13 @@ pub fn no_such_service(name: &str, project: Option<&Project>) -> Failure {
         Some(hint) => failure.hint(hint),
         None if names.is_empty() => failure,
         None => failure.hint(format!("the services are: {}", names.join(", "))),
+    }
+}
+
+/// Warns if a project is brought up with another daemon than the one that it names.
+pub fn warn_about_context(context: &Context, project: &Project) {
+    let named = project.extensions.get(hoist_keys::CONTEXT).and_then(|value| hoist_keys::context(value).ok());
+    if let Some(named) = named.filter(|named| !named.is_empty() && *named != context.name) {
+        context.printer.warn(format!("the project names the context {named}, but goes to {}", context.client.host()));
     }
 }

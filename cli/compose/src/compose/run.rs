@@ -24,7 +24,7 @@ use hoist_docker::{
 };
 use hoist_proto::{
     id::ContainerId,
-    spec::{ContainerSpec, NetworkSpec, UpOptions},
+    spec::{ContainerSpec, MountKind, NetworkSpec, SentFiles, UpOptions},
 };
 use serde_json::json;
 
@@ -55,14 +55,20 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
     let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
-    let container = overlay(flags, &made)?;
+    let mut container = overlay(flags, &made)?;
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
     }
     if let Ok(chosen) = project.clone().with_services(std::slice::from_ref(&flags.service), DependencySelection::Alone)
     {
-        bind_sources::check_daemon(context, &chosen).await?;
+        let mut shipment = bind_sources::check_daemon(context, &chosen).await?;
+        shipment.send(context, &chosen).await?;
+        for mount in container.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Bind && mount.read_only) {
+            if let Some(image) = mount.source.as_ref().and_then(|path| shipment.image_for(&flags.service, path)) {
+                *mount = SentFiles::mount(image, &mount.target);
+            }
+        }
     }
     bring_up_dependencies(context, args, flags, &project, service.depends_on.keys().cloned().collect()).await?;
     for network in &made.networks {

@@ -16,7 +16,9 @@ use super::{
     bind_sources::{self, MissingBindSources},
     build, follow,
     project::{self, OrphanPolicy},
-    providers, watch,
+    providers,
+    sent_files::FileShipment,
+    watch,
 };
 use crate::migrate;
 
@@ -185,24 +187,40 @@ fn with_orphans(project: &Project, options: UpOptions) -> Result<UpOptions, Fail
 }
 
 /// Returns the request to the daemon: the project's definition, and the details that only this machine knows.
+/// Sends the files that the request refers to.
 #[hoist_toolbox::boxed(local)]
 pub async fn request(context: &Context, project: &Project, options: UpOptions) -> Result<UpRequest, Failure> {
+    let (request, mut shipment) = request_without_sending(context, project, options).await?;
+    shipment.send(context, project).await?;
+    Ok(request)
+}
+
+async fn request_without_sending(
+    context: &Context,
+    project: &Project,
+    options: UpOptions,
+) -> Result<(UpRequest, FileShipment), Failure> {
+    project::warn_about_context(context, project);
     let dependents = if options.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
-    if let Ok(chosen) = project.clone().with_services(&options.services, dependents) {
-        bind_sources::check_daemon(context, &chosen).await?;
-    }
+    let shipment = match project.clone().with_services(&options.services, dependents) {
+        Ok(chosen) => bind_sources::check_daemon(context, &chosen).await?,
+        // The daemon reports this.
+        Err(_) => FileShipment::default(),
+    };
     let mut project = project.clone();
     api_socket::apply(context, &mut project)?;
     let project = &project;
-    Ok(UpRequest {
+    let request = UpRequest {
         project: json::to_value(&project)?,
         options,
         credentials: credentials_of(context, project)?,
         files: read_files(project).await,
         own_paths: own_paths(project),
+        sent_files: Some(shipment.files.clone()),
         inputs: Some(project_inputs(project)),
         ..UpRequest::default()
-    })
+    };
+    Ok((request, shipment))
 }
 
 /// Returns the user's credentials for the registries of the project's images.
@@ -227,7 +245,7 @@ fn credentials_of(context: &Context, project: &Project) -> Result<BTreeMap<Strin
 async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options: UpOptions) -> CommandResult {
     let Some((project, options)) = with_providers(context, args, project, options).await? else { return Ok(Exit::OK) };
     let project = &project;
-    let request = request(context, project, with_orphans(project, options)?).await?;
+    let (request, _) = request_without_sending(context, project, with_orphans(project, options)?).await?;
     let path = format!("/hoist/v1/projects/{}/plan", path_segment(&project.name));
     let plan: Plan = context.client.post(path).json(&request)?.read().await?;
     if plan.is_empty() {

@@ -13,6 +13,7 @@ use hoist_cli_base::{
     progress::Mode,
     spec::{self, CallerEnvironment},
 };
+use hoist_docker::dto::config::Config;
 use hoist_docker::dto::container::ContainerCreateResponse;
 use hoist_toolbox::ids::KEEP_GROUPS;
 
@@ -31,7 +32,8 @@ pub async fn request(cx: &Context, flags: &CreateFlags) -> Result<Config, Failur
     }
     let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
     if flags.process.as_me && spec::as_me::is_own_daemon(cx.client.host()) {
-        config.host_config.group_add = Some([flags.process.group_add.as_slice(), &[KEEP_GROUPS.to_owned()]].concat());
+        config.host_config.get_or_insert_default().group_add =
+            Some([flags.process.group_add.as_slice(), &[KEEP_GROUPS.to_owned()]].concat());
     }
     in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
     Ok(config)
@@ -41,7 +43,7 @@ pub async fn request(cx: &Context, flags: &CreateFlags) -> Result<Config, Failur
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     let flags = &args.create;
-    let mut config = request(cx, flags).await?;
+    let config = request(cx, flags).await?;
     let mut cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let platform = flags.lifecycle.platform.as_deref();
     let mode = if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto };

@@ -7,7 +7,7 @@ use hoist_cli_base::{
     credentials,
     failure::Failure,
     progress::{Mode, TransferProgress},
-    spec::{self, CallerEnvironment, SpecError},
+    spec::SpecError,
     stream::{DetachKeys, SessionEnd, SessionEventHandler, SessionProtocol, TerminalSession, terminal},
 };
 use hoist_docker::dto::session::{ProcessSessionEvent, RunAttachStreams, RunRequest};
@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::container::{
     create::{self, CidFile},
-    hints, in_job,
+    hints,
 };
 
 /// Runs a new container.

@@ -7,6 +7,7 @@ use hoist_cli_base::{
     progress::{Mode, TransferProgress},
     spec::SpecError,
 };
+use hoist_proto::spec::{ImageDelivery, ImageDistribution, RegistryAuth};
 
 use super::name;
 use crate::container::hints;
@@ -14,20 +15,43 @@ use crate::container::hints;
 /// Pulls an image and prints its full name.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: PullArgs) -> CommandResult {
-    let (repository, tag) = name::split(&args.image);
+    let (_, tag) = name::split(&args.image);
     if args.all_tags && !tag.is_empty() {
         return Err(SpecError::value("all-tags", &args.image, "the name must not have a tag").into_late_failure());
     }
-    let _ = repository;
+
     let mode = if args.quiet { Mode::Quiet } else { args.progress };
     if !args.all_tags && tag.is_empty() && !args.quiet {
         cx.printer.say("Using default tag: latest");
     }
-    if let Err(failure) = get(cx, &args.image, args.platform.as_deref(), mode, args.all_tags).await {
+    if !args.nodes.is_empty() {
+        distribute(cx, &args).await?;
+    } else if let Err(failure) = get(cx, &args.image, args.platform.as_deref(), mode, args.all_tags).await {
         return Err(hints::images(cx, failure, &args.image).await);
     }
     cx.printer.line(qualified_name(&args.image, args.all_tags))?;
     Ok(Exit::OK)
+}
+
+/// Makes nodes of the cluster pull an image, and reports each that has finished.
+async fn distribute(cx: &Context, args: &PullArgs) -> Result<(), Failure> {
+    let request = ImageDistribution {
+        image: args.image.clone(),
+        platform: args.platform.clone(),
+        constraints: args.nodes.iter().filter(|nodes| *nodes != "all").cloned().collect(),
+        auth: credentials::header_for(cx, &args.image)?.map(RegistryAuth),
+    };
+    let mut lines = cx.client.post("/hoist/v1/images/distribute").json(&request)?.lines().await?;
+    let say = |line: String| (!args.quiet).then(|| cx.printer.say(line));
+    say(format!("Pulling {} on the nodes", args.image));
+    let (mut failures, mut is_complete) = (Vec::new(), false);
+    while let Some(ImageDelivery { node, failure, remaining }) = lines.next().await? {
+        say(format!("{node}: {}; {remaining} to go", if failure.is_some() { "failed" } else { "done" }));
+        failures.extend(failure.map(|why| format!("node {node}: {why}")));
+        is_complete = remaining == 0;
+    }
+    failures.extend((!is_complete).then(|| "the leader has stopped before all nodes had the image".to_owned()));
+    if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\n"))) }
 }
 
 /// Pulls an image and shows the progress.

@@ -10,6 +10,7 @@ mod flags;
 mod follow;
 mod forward;
 mod ls;
+mod mail;
 mod options;
 mod own_image;
 mod pyxis;

@@ -12,7 +12,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::json;
 
-use super::{batch::PreparedScript, depend, service, start_time::parse_time_flag, values};
+use super::{batch::PreparedScript, depend, mail, service, start_time::parse_time_flag, values};
 use crate::{
     args::job::SubmitFlags,
     failure::Failure,
@@ -115,6 +115,7 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         each,
         layout,
         separate_nodes: false,
+        mail: mail::from_flags(job)?,
         constraints: job.constraints.clone(),
         time_limit: time_limit(job.time.as_deref())?,
         warning: job.signal.as_deref().map(warning).transpose()?,

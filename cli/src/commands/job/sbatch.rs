@@ -1,7 +1,9 @@
 //! Converts Slurm's options, from `#SBATCH` lines and from the command lines of `sbatch` and `srun`, to flags of a job.
 
+use hoist_proto::spec::is_mailbox;
+
 use super::{
-    depend,
+    depend, mail,
     options::{OptionArity, OptionHandling, find},
     pyxis,
     values::{gpu_number, gpus, gpus_of, hosts, megabytes, time},
@@ -55,6 +57,8 @@ pub struct SbatchOptions {
     /// Options for `sbatch` itself.
     pub wait: bool,
     pub test_only: bool,
+    /// The values of `--mail-type`, which may be given several times.
+    mail_events: Vec<String>,
     pub lists_mpi: bool,
     pub parsable: bool,
     pub quiet: bool,
@@ -128,6 +132,18 @@ impl SbatchOptions {
             "propagate" => self.propagate = Some(value.to_uppercase()).filter(|list| !list.is_empty()),
             "mpi" if value == "list" => self.lists_mpi = true,
             "mpi" => self.flags.push(format!("--env=SLURM_MPI_TYPE={value}")),
+            "mail-type" => {
+                // A script must not be refused for events that Slurm has and Hoist has not.
+                let (known, others): (Vec<_>, Vec<_>) =
+                    value.split(',').partition(|event| mail::events(event).is_some());
+                self.mail_events.extend(known.into_iter().map(str::to_owned));
+                self.flags.extend(
+                    (!self.mail_events.is_empty()).then(|| format!("--mail-type={}", self.mail_events.join(","))),
+                );
+                self.passed_over.extend(others.into_iter().map(|event| format!("--mail-type={event}")));
+            }
+            "mail-user" if is_mailbox(value) => self.flags.push(format!("--mail-user={value}")),
+            "mail-user" => self.passed_over.push(format!("--mail-user={value}")),
             "test-only" => self.test_only = true,
             "no-container-mount-home" => self.without_home = true,
             "cpus-per-task" | "mincpus" => self.cpus = Some(count()?),
@@ -464,8 +480,8 @@ mod tests {
 
     #[test]
     fn scheduler_hints_are_ignored() {
-        let sbatch = read(&["--mail-type END --quiet -vQ -o out --signal=B:USR1@300"]).unwrap();
-        assert_eq!((sbatch.passed_over.as_slice(), sbatch.warns_script), (&["--mail-type".to_owned()][..], true));
+        let sbatch = read(&["--comment x --quiet -vQ -o out --signal=B:USR1@300"]).unwrap();
+        assert_eq!((sbatch.passed_over.as_slice(), sbatch.warns_script), (&["--comment".to_owned()][..], true));
         assert_eq!((sbatch.output.as_deref(), sbatch.quiet), (Some("out"), true));
     }
 }

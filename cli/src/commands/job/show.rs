@@ -1,8 +1,10 @@
 //! `hoist job show`
 
+use std::time::Duration;
+
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceReport, Job, JobState, RunReport},
+    spec::{DeviceReport, Job, JobState, LayerTransfer, RunReport},
     unit,
 };
 use hoist_toolbox::json;
@@ -35,11 +37,32 @@ pub async fn run(cx: &Context, args: JobShowArgs) -> CommandResult {
             JOB_SHOW_TABLE.print(cx.printer, Some(format), false, true, rows)?;
         }
         None => {
-            let texts: Vec<String> = jobs.iter().map(text).collect();
+            let mut texts = Vec::new();
+            for job in &jobs {
+                texts.push(text(job) + &downloads(cx, job).await);
+            }
             cx.printer.text(texts.join("\n"))?;
         }
     }
     Ok(Exit::OK)
+}
+
+/// Returns a line for each layer of its image that a job is waiting for.
+async fn downloads(cx: &Context, job: &Job) -> String {
+    if job.status.state != JobState::Running {
+        return String::new();
+    }
+    // Daemons of earlier releases do not have this route.
+    let request = cx.client.get(format!("/hoist/v1/jobs/{}/transfers", job.id));
+    let transfers: Vec<(String, LayerTransfer)> = request.read().await.unwrap_or_default();
+    let line = |(node, layer): (String, LayerTransfer)| {
+        let (bytes, size) = (unit::format_bytes(layer.bytes), unit::format_bytes(layer.size));
+        let left =
+            layer.seconds_left.map(|left| format!(", {} left", unit::format_duration(Duration::from_secs(left))));
+        let source = layer.source.map_or("the registry".to_owned(), |source| format!("node {source}"));
+        format!("{:<11} {bytes} of {size} on {node}, from {source}{}\n", "Download:", left.unwrap_or_default())
+    };
+    transfers.into_iter().map(line).collect()
 }
 
 /// Formats a time in whole seconds, in this machine's time zone.

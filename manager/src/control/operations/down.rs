@@ -18,7 +18,7 @@ use crate::control::{
     ControlApi, ControlError, EventStream,
     watch::{OperationFailure, OperationProgress, all_gone, out_of_reach},
 };
-use crate::tasks::unreachable_hint;
+use crate::{revisions, tasks::unreachable_hint};
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
 const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,6 +55,7 @@ impl ControlApi {
             .store
             .update(|tx| {
                 let going = mark(tx, name, &options)?;
+                revisions::forget_if_gone(tx, name)?;
                 watcher.record_baseline(tx, going.services.iter().cloned());
                 watcher.watch_resources(tx, name);
                 Ok(going)

@@ -3,6 +3,7 @@
 mod down;
 mod lifecycle;
 mod prepare;
+mod rollback;
 mod up;
 
 use hoist_proto::spec::ProjectEvent;

@@ -7,8 +7,10 @@ use hoist_compose::model::{DependencySelection, Project};
 use hoist_convert::{
     ConversionInputs, DesiredProject, convert, local_file_sources, needed_files, pre_start, read_secret_file,
 };
+use hoist_proto::id::NodeId;
 use hoist_proto::spec::{
-    ClientFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
+    ClientFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, SentFiles, TaskImage,
+    UpOptions, UpRequest,
 };
 use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
@@ -66,6 +68,8 @@ impl ControlApi {
             node: Some(self.inner.node.clone()),
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
             own_paths: request.own_paths,
+            file_images: self.find_sent_files(request.sent_files.as_ref(), request.passed_by.as_ref()).await,
+            sent_files: request.sent_files,
             inputs: request.inputs,
             file_sources: local_file_sources(&project, &inputs).await,
             ..PlanningFacts::default()
@@ -82,16 +86,45 @@ impl ControlApi {
             }
         }
         let mut desired = convert(&project, &chosen, &inputs).map_err(ControlError::Invalid)?;
+        self.keep_followed_images(&mut desired, &mut known).await;
         if request.passed_by.is_none() {
             known.missing = self.missing(&desired).await;
         }
-        if options.with_registry_auth {
-            for service in &mut desired.services {
-                let task = &mut service.spec.task;
-                task.registry_auth = request.credentials.get(&task.container.image).cloned().map(RegistryAuth);
+        for spec in desired.services.iter_mut().map(|service| &mut service.spec) {
+            // The leader needs the credentials to follow an image.
+            let image = spec.follow.as_ref().map(|policy| &policy.image);
+            if let Some(image) = image.or(options.with_registry_auth.then_some(&spec.task.container.image)) {
+                spec.task.registry_auth = request.credentials.get(image).cloned().map(RegistryAuth);
             }
         }
         Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials })
+    }
+
+    /// Returns where the images with the project's files are, by name.
+    async fn find_sent_files(
+        &self,
+        sent: Option<&BTreeMap<String, SentFiles>>,
+        asked: Option<&NodeId>,
+    ) -> BTreeMap<String, TaskImage> {
+        let mut images = BTreeMap::new();
+        for files in sent.into_iter().flat_map(BTreeMap::values) {
+            let found = self.inner.images.said(&files.image, asked).await;
+            images.extend(found.map(|image| (files.image.clone(), image)));
+        }
+        images
+    }
+
+    /// Leaves a service at the image to which it has followed, as long as its file names the one that it started from.
+    async fn keep_followed_images(&self, desired: &mut DesiredProject, known: &mut PlanningFacts) {
+        for spec in desired.services.iter_mut().map(|service| &mut service.spec) {
+            let Some(policy) = &spec.follow else { continue };
+            let Ok(there) = self.service(&spec.name) else { continue };
+            if there.spec.follow.as_ref().is_some_and(|before| before.image == policy.image) {
+                let image = &there.spec.task.container.image;
+                known.images.extend(self.inner.images.find(image).await.map(|id| (image.clone(), id)));
+                spec.task.container.image.clone_from(image);
+            }
+        }
     }
 
     /// Returns the external networks and volumes that are not on this machine; `None` when that cannot be determined.
@@ -121,6 +154,10 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
+        let mut sent = prepared.known.sent_files.iter().flatten();
+        if let Some((path, _)) = sent.find(|(_, files)| !prepared.known.file_images.contains_key(&files.image)) {
+            return Err(ControlError::invalid(format!("the files of {path} have not arrived; run the command again")));
+        }
         let mut wanted: BTreeMap<(String, Option<String>), PullPolicy> = BTreeMap::new();
         let makes =
             |step: &&PlanStep| matches!(step.action, PlanAction::Create | PlanAction::Recreate | PlanAction::Start);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Plan, ProjectEvent, UpRequest},
+    spec::{Plan, ProjectEvent, TaskImage, UpOptions, UpRequest},
 };
 use tokio::sync::mpsc;
 
@@ -13,6 +13,7 @@ use crate::control::{
     plan::{PreparedPlan, plan},
     watch::{OperationFailure, ProgressWatcher, all_gone, all_up, ready},
 };
+use crate::revisions;
 
 impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
@@ -38,6 +39,8 @@ impl ControlApi {
         let mut prepared = self.prepare(name, request).await?;
         self.fetch(&mut prepared, events).await?;
         let mut watcher = self.watcher(events);
+        let here = |id: &String| TaskImage { id: id.clone(), node: self.inner.node.clone() };
+        let images = prepared.known.images.iter().map(|(name, id)| (name.clone(), here(id))).collect();
         let planned: PreparedPlan = self
             .inner
             .store
@@ -48,19 +51,32 @@ impl ControlApi {
                     let before = tx.services().get(&service.id).map(|there| &there.spec);
                     devices::check(tx, &service.spec, before)?;
                 }
+                revisions::begin(tx, name)?;
                 writes.write(tx)?;
+                revisions::record(tx, name, "up", &images)?;
                 watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
                 watcher.watch_resources(tx, name);
                 Ok::<_, ControlError>(planned)
             })
             .await?;
+        self.follow_plan(watcher, planned, &prepared.options, events).await
+    }
+
+    /// Reports the progress of a plan that has been written.
+    pub(super) async fn follow_plan(
+        &self,
+        mut watcher: ProgressWatcher,
+        planned: PreparedPlan,
+        options: &UpOptions,
+        events: &mpsc::Sender<ProjectEvent>,
+    ) -> Result<(), OperationFailure> {
         let removed = planned.removed.iter().cloned().collect::<BTreeSet<_>>();
         for message in planned.plan.warnings.clone() {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
         watcher.report_plan(planned.plan.steps).await;
         let services = planned.services;
-        let (healthy, limit) = (prepared.options.wait, prepared.options.wait_timeout);
+        let (healthy, limit) = (options.wait, options.wait_timeout);
         self.watch_up(&mut watcher, &services, healthy, limit).await?;
         watcher.watch_until(|tables, _| all_gone(tables, &removed)).await?;
         self.report_ready(&services, events).await;

@@ -12,6 +12,7 @@ use hoist_toolbox::json::digest;
 
 use super::ProjectPlanner;
 use crate::control::ControlError;
+use crate::revisions;
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
 pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, String>, ControlError> {
@@ -97,6 +98,7 @@ pub(super) fn unused(planner: &mut ProjectPlanner<'_>) {
             note(&spec.task.container.files);
         }
     }
+    revisions::restorable(tables, project).for_each(|spec| note(&spec.task.container.files));
     for task in tables.tasks().iter() {
         note(&task.spec.container.files);
     }

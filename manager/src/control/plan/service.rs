@@ -6,16 +6,19 @@ use hoist_convert::DesiredService;
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     label::CONFIG_HASH,
+    protocol::Protocol,
     spec::{
-        ContainerSpec, FileContent, FileSources, Mount, MountKind, PlanAction, PullPolicy, RecordMeta, ResourceKind,
-        Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        ContainerSpec, FileContent, FileSources, PlanAction, PullPolicy, RecordMeta, ResourceKind, SentFiles, Service,
+        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
+use hoist_store::Tables;
 
-use super::{ProjectPlanner, containers::ContainerSteps};
+use super::{ProjectPlanner, containers::ContainerSteps, sent_files};
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
+    protocol_version,
 };
 
 /// Plans every service, dependencies first.
@@ -30,6 +33,11 @@ pub(super) fn plan(
     let desired = planner.desired;
     let scaled = |wanted: &DesiredService| {
         let mut spec = wanted.spec.clone();
+        if spec.follow.is_some() || spec.autoscale.is_some() || spec.task.container.probes.is_some() {
+            let what = format!("service {:?} has x-hoist-probe, x-hoist-scale or x-hoist-update, which", wanted.key);
+            protocol_version::require(planner.tables, Protocol::RELEASES, &what).map_err(ControlError::Precondition)?;
+        }
+        keep_autoscaled_count(planner.tables, &mut spec);
         scale(planner, wanted, &mut spec).map(|()| spec)
     };
     let specs = desired.services.iter().map(scaled).collect::<Result<Vec<_>, _>>()?;
@@ -38,6 +46,7 @@ pub(super) fn plan(
         spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
         spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
         bind(planner, wanted, &mut spec, files, &hashes);
+        sent_files::apply(planner, &wanted.key, &mut spec)?;
         let steps = planner.planned.plan.steps.len();
         let service = one(planner, wanted, spec);
         let mine = &mut planner.planned.plan.steps[steps..];
@@ -58,6 +67,17 @@ pub(super) fn plan(
         hashes.insert(wanted.key.clone(), service.spec_hash);
     }
     Ok(())
+}
+
+/// Gives an autoscaled service the number of replicas that it has now, within its new bounds.
+pub(super) fn keep_autoscaled_count(tables: &Tables, spec: &mut ServiceSpec) {
+    let (Some(policy), ServiceMode::Replicated { replicas }) = (spec.autoscale, &mut spec.mode) else { return };
+    if let Some(ServiceMode::Replicated { replicas: now }) =
+        tables.services().named(&spec.name).map(|there| there.spec.mode)
+    {
+        *replicas = now;
+    }
+    *replicas = (*replicas).min(policy.max).max(policy.min);
 }
 
 fn scale(planner: &ProjectPlanner<'_>, wanted: &DesiredService, spec: &mut ServiceSpec) -> Result<(), ControlError> {
@@ -114,11 +134,6 @@ fn bind(
     let id = known.images.get(&spec.task.container.image).filter(|id| id.starts_with("sha256:"));
     let many = planner.tables.cluster().is_some_and(|cluster| cluster.pki.is_some());
     spec.task.image = id.zip(known.node.clone()).filter(|_| many).map(|(id, node)| TaskImage { id: id.clone(), node });
-    let is_own = |mount: &Mount| {
-        mount.kind == MountKind::Bind && mount.source.as_ref().is_some_and(|source| known.own_paths.contains(source))
-    };
-    let has_own = many && spec.task.container.mounts.iter().any(is_own);
-    spec.task.files_on = known.asked.clone().filter(|_| has_own);
     // In a cluster, all tasks of a release must have the same content, on whichever node they run.
     let source_node = known.node.clone().filter(|_| !many && !paths.is_empty());
     spec.task.file_sources = source_node.map(|node| Box::new(FileSources { node, paths }));
@@ -153,7 +168,7 @@ fn is_named_by_others(planner: &ProjectPlanner<'_>, wanted: &DesiredService) -> 
     })
 }
 
-fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut spec: ServiceSpec) -> Service {
+pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut spec: ServiceSpec) -> Service {
     let there = planner.tables.services().named(&spec.name).cloned();
     let running = !planner.options.no_start;
     let Some(there) = there else {
@@ -264,6 +279,10 @@ fn recreate_cause(
     }
     if spec.task.volumes != now.volumes {
         return Some("a volume changed".into());
+    }
+    let is_sent = |name: &&String| name.starts_with(SentFiles::REPOSITORY);
+    if !spec.task.bound_to.iter().filter(is_sent).eq(now.bound_to.iter().filter(is_sent)) {
+        return Some("a mounted file changed".into());
     }
     if spec.task.bound_to != now.bound_to {
         return Some("a secret, a config or a service that it shares a namespace with changed".into());

@@ -1,10 +1,8 @@
 //! Rolls a service back to its previous definition, or refuses before any task is stopped.
 
-use std::collections::BTreeSet;
-
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{PullPolicy, Service, TaskImage, UpdateState, UpdateStatus},
+    spec::{NodeState, PullPolicy, Service, TaskImage, TaskSpec, UpdateState, UpdateStatus},
 };
 use hoist_store::Tx;
 
@@ -12,25 +10,30 @@ use crate::{
     control::{ControlApi, ControlError, RequiredImage},
     hash::spec_hash,
     marks::MANUAL_ROLLBACK_MESSAGE,
-    tasks::{is_lost, missing_record},
+    tasks::missing_record,
 };
 
 impl ControlApi {
-    /// Finds a node with the image of a service's previous definition, and pulls the image if none has it. Returns `None` if
-    /// the definition only has a name for it.
-    pub(super) async fn find_previous_image(&self, id: &ServiceId) -> Result<Option<TaskImage>, ControlError> {
-        let found = self.inner.store.view(|tables| {
-            let previous = tables.services().get(id)?.previous.clone()?;
-            let tasks = tables.tasks_of(id).filter(|task| !is_lost(tables, task));
-            let nodes: BTreeSet<NodeId> = tasks.filter_map(|task| task.node.clone()).collect();
-            Some((previous, nodes))
-        });
-        let Some((previous, nodes)) = found else { return Ok(None) };
-        let (task, images) = (&previous.task, &self.inner.images);
-        for node in task.image.iter().map(|image| &image.node).chain([&self.inner.node]).chain(&nodes) {
-            if let Some(image) = images.said(task.image_key(), Some(node)).await {
-                return Ok(task.image.as_ref().map(|_| image));
-            }
+    /// Returns a service's previous task definition, with the nodes that have its images now.
+    pub(super) async fn find_previous_images(&self, id: &ServiceId) -> Result<Option<TaskSpec>, ControlError> {
+        let previous = self.inner.store.view(|tables| tables.services().get(id)?.previous.clone());
+        let Some(mut previous) = previous else { return Ok(None) };
+        match self.locate_images(&mut previous.task).await {
+            Ok(()) => Ok(Some(previous.task)),
+            Err(why) => Err(ControlError::Refused(format!("cannot roll back service {}: {why}", previous.name))),
+        }
+    }
+
+    /// Makes an earlier definition refer to nodes that still have its images. Pulls the container's if none has it.
+    pub(in crate::control) async fn locate_images(&self, task: &mut TaskSpec) -> Result<(), String> {
+        for image in task.mount_images.values_mut() {
+            let found = self.find_on_any_node(&image.id, Some(&image.node)).await;
+            *image = found.ok_or("no node has the files that it has mounted any longer")?;
+        }
+        let first = task.image.as_ref().map(|image| &image.node);
+        if let Some(found) = self.find_on_any_node(task.image_key(), first).await {
+            task.image = task.image.is_some().then_some(found);
+            return Ok(());
         }
         let wanted = RequiredImage {
             image: &task.container.image,
@@ -39,23 +42,33 @@ impl ControlApi {
             credentials: task.registry_auth.as_ref().map(|auth| auth.0.as_str()),
         };
         let (no_progress, _) = tokio::sync::mpsc::channel(1);
-        let why = match (images.ensure(wanted, &no_progress).await, &task.image) {
-            (Ok(_), None) => return Ok(None),
+        let why = match (self.inner.images.ensure(wanted, &no_progress).await, &mut task.image) {
+            (Ok(_), None) => return Ok(()),
             (Ok(id), Some(image)) if id == image.id => {
-                return Ok(Some(TaskImage { id, node: self.inner.node.clone() }));
+                image.node = self.inner.node.clone();
+                return Ok(());
             }
             (Ok(_), Some(_)) => "the name refers to another image now".to_owned(),
             (Err(why), _) => why,
         };
-        Err(ControlError::Refused(format!(
-            "cannot roll back service {}: no node has its previous image {}, and it cannot be pulled: {why}",
-            previous.name, task.container.image
-        )))
+        Err(format!("no node has its previous image {}, and it cannot be pulled: {why}", task.container.image))
+    }
+
+    async fn find_on_any_node(&self, image: &str, first: Option<&NodeId>) -> Option<TaskImage> {
+        let mut nodes = self.nodes();
+        nodes.retain(|node| node.status.state == NodeState::Ready || node.id == self.inner.node);
+        nodes.sort_by_key(|node| (Some(&node.id) != first, node.id != self.inner.node));
+        for node in nodes {
+            if let Some(found) = self.inner.images.said(image, Some(&node.id)).await {
+                return Some(found);
+            }
+        }
+        None
     }
 }
 
-/// Returns the service with its previous definition; `image` identifies the node that has the image now.
-pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, image: Option<TaskImage>) -> Result<Service, ControlError> {
+/// Returns the service with its previous definition; `located` identifies the nodes that have its images now.
+pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, located: Option<TaskSpec>) -> Result<Service, ControlError> {
     let name = &there.spec.name;
     let previous = there.previous.as_ref().ok_or_else(|| {
         ControlError::Refused(format!("service {name} does not have a previous spec to roll back to"))
@@ -68,7 +81,9 @@ pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, image: Option<TaskImage>
     let mut service = there.clone();
     service.previous = Some(Box::new(there.spec.clone()));
     service.spec = (**previous).clone();
-    service.spec.task.image = image;
+    if let Some(located) = located {
+        (service.spec.task.image, service.spec.task.mount_images) = (located.image, located.mount_images);
+    }
     service.spec_hash = spec_hash(&service.spec);
     service.update = Some(UpdateStatus {
         state: UpdateState::RollbackStarted,

@@ -113,6 +113,53 @@ pub struct FindImageResponse {
     pub nodes: ::prost::alloc::vec::Vec<ManagerAddress>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindBlobRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
+    /// Nodes from which the caller could not read the blob.
+    #[prost(string, repeated, tag = "4")]
+    pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Nodes that have sent wrong bytes for it.
+    #[prost(string, repeated, tag = "5")]
+    pub corrupt: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The caller does not download the blob, and only asks for another node that has all of it.
+    #[prost(bool, tag = "6")]
+    pub only_asks: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindBlobResponse {
+    /// Absent if the caller should use the registry.
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<ManagerAddress>,
+    /// Whether the source has the whole blob.
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportBlobsRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// Digests.
+    #[prost(string, repeated, tag = "2")]
+    pub complete: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "3")]
+    pub arriving: ::prost::alloc::vec::Vec<ArrivingBlob>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArrivingBlob {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    /// The node that sends it; empty for the registry.
+    #[prost(string, tag = "2")]
+    pub source: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportBlobsResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProgressReport {
     #[prost(string, tag = "1")]
     pub session_id: ::prost::alloc::string::String,
@@ -826,6 +873,56 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "FindImage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the node from which the caller should read a blob, and notes that the caller is downloading it.
+        pub async fn find_blob(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindBlobRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindBlobResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/FindBlob",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "FindBlob"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists all blobs that the node has or is downloading.
+        pub async fn report_blobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportBlobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportBlobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/ReportBlobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ReportBlobs"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Reports that the node's volumes or routes have changed.
         pub async fn report_inventory(
             &mut self,
@@ -1009,6 +1106,22 @@ pub mod dispatcher_server {
             request: tonic::Request<super::FindImageRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FindImageResponse>,
+            tonic::Status,
+        >;
+        /// Returns the node from which the caller should read a blob, and notes that the caller is downloading it.
+        async fn find_blob(
+            &self,
+            request: tonic::Request<super::FindBlobRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindBlobResponse>,
+            tonic::Status,
+        >;
+        /// Lists all blobs that the node has or is downloading.
+        async fn report_blobs(
+            &self,
+            request: tonic::Request<super::ReportBlobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportBlobsResponse>,
             tonic::Status,
         >;
         /// Reports that the node's volumes or routes have changed.
@@ -1640,6 +1753,96 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FindImageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/FindBlob" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindBlobSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::FindBlobRequest>
+                    for FindBlobSvc<T> {
+                        type Response = super::FindBlobResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindBlobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::find_blob(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindBlobSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/ReportBlobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportBlobsSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::ReportBlobsRequest>
+                    for ReportBlobsSvc<T> {
+                        type Response = super::ReportBlobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportBlobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::report_blobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportBlobsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -6,6 +6,7 @@ mod storage;
 use std::{net::TcpListener, path::Path};
 
 use hoist_docker::dto::system::SystemInfoResponse;
+use hoist_proto::spec::{DataPath, DataPathState, NodeCondition};
 use host::HostChecker;
 
 use crate::{
@@ -59,6 +60,9 @@ pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Comman
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (info, warnings) = runtime.block_on(ask(daemon.as_ref()));
+    let condition = runtime.block_on(async {
+        daemon.as_ref().filter(|_| info.is_some())?.get("/hoist/v1/node/condition").read::<NodeCondition>().await.ok()
+    });
     let machine = HostChecker::here();
     let root = info.as_ref().map(|info| info.docker_root_dir.clone()).filter(|root| !root.is_empty());
     let mut findings = vec![machine.kernel(), machine.cgroups()];
@@ -67,6 +71,7 @@ pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Comman
     findings.extend(storage::check(root.as_deref().map_or(data_root, Path::new)));
     findings.push(machine.clock());
     findings.push(cluster_port(info.as_ref()));
+    findings.extend(data_paths(&condition.unwrap_or_default().data_paths));
     findings.extend(machine.gpus());
     findings.extend(machine.engines());
     findings.push(match info {
@@ -112,6 +117,27 @@ fn firewall(runs: bool, warnings: Vec<String>) -> Vec<CheckFinding> {
         None => CheckFinding { state: FindingSeverity::Problem, ..CheckFinding::good("firewall", warning) },
     };
     warnings.into_iter().map(split).collect()
+}
+
+fn data_paths(paths: &[DataPath]) -> Vec<CheckFinding> {
+    let finding = |&DataPath { to, port, state }: &DataPath| match state {
+        DataPathState::Working => None,
+        DataPathState::Blocked => Some(CheckFinding::problem(
+            "data path",
+            format!("containers cannot reach those on {to}"),
+            format!("if that machine is up, allow UDP port {port} between the two"),
+        )),
+        DataPathState::DropsLargePackets => Some(CheckFinding::problem(
+            "data path",
+            format!("large packets to containers on {to} are dropped, so connections hang"),
+            "lower the MTU of the machines' interfaces to that of the path between them, and restart the daemons",
+        )),
+    };
+    let mut findings: Vec<CheckFinding> = paths.iter().filter_map(finding).collect();
+    if findings.is_empty() && !paths.is_empty() {
+        findings.push(CheckFinding::good("data path", "containers can reach those on the other nodes"));
+    }
+    findings
 }
 
 fn cluster_port(info: Option<&SystemInfoResponse>) -> CheckFinding {

@@ -2,8 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use hoist_proto::clock::Timestamp;
-use jiff::{ToSpan, civil::DateTime, tz::TimeZone};
+use jiff::{Timestamp, ToSpan, civil::DateTime, tz::TimeZone};
 
 /// A schedule without any date in this many years never matches.
 const MAX_SEARCH_YEARS: i64 = 9;
@@ -13,7 +12,7 @@ const WEEKDAY_NAMES: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat
 
 /// The values that each field allows, as bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CronSchedule {
+pub struct CronSchedule {
     minutes: u64,
     hours: u64,
     days: u64,
@@ -25,13 +24,13 @@ pub(crate) struct CronSchedule {
 
 /// The problem with a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct InvalidSchedule(String);
+pub struct InvalidSchedule(String);
 
 /// Parses a schedule and its time zone; without a zone, it is UTC.
 ///
 /// # Errors
 /// The message describes the problem for users.
-pub(crate) fn read_schedule(schedule: &str, zone: &str) -> Result<(CronSchedule, TimeZone), String> {
+pub fn read_schedule(schedule: &str, zone: &str) -> Result<(CronSchedule, TimeZone), String> {
     let parsed = schedule.parse::<CronSchedule>().map_err(|error| error.to_string())?;
     let found = if zone.is_empty() { Ok(TimeZone::UTC) } else { TimeZone::get(zone) };
     Ok((parsed, found.map_err(|_| format!("no such time zone: {zone:?}"))?))
@@ -126,7 +125,7 @@ fn field(name: &str, text: &str, first: u32, last: u32, names: &[&str]) -> Resul
 impl CronSchedule {
     /// Returns the first time after `from`, in the schedule's time zone. A time in the hour that is skipped when clocks
     /// are set forward is moved to the end of that hour. A time that occurs twice counts once.
-    pub(crate) fn after(&self, from: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    pub fn after(&self, from: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let mut at = zone.to_datetime(from);
         let last = at.checked_add(MAX_SEARCH_YEARS.years()).ok()?;
         loop {

@@ -1,0 +1,75 @@
+//! hoist-automation: what the leader does by itself, besides keeping tasks running. A standalone machine is its own leader.
+//!
+//! - `notify` finds problems and events, and delivers messages about them.
+//! - `follow` looks for newer images of services, and applies them.
+//! - `autoscale` adjusts the number of replicas to their load.
+//! - `prefetch` downloads the images of jobs while they wait.
+//!
+//! The four know nothing of each other. Each waits for a record that needs it, and has no timer until then. What must
+//! survive a change of leader is in the store.
+
+#![forbid(unsafe_code)]
+
+mod autoscale;
+mod follow;
+mod notify;
+mod prefetch;
+
+use hoist_api::ApiState;
+use hoist_manager::control::ControlApi;
+use hoist_proto::{clock::Timestamp, protocol::Protocol, spec::Cluster};
+use hoist_store::{Record, RecordEvent, Tables, WatchWakeup};
+
+/// Runs the automatic tasks whenever this node leads, until the daemon stops.
+#[hoist_toolbox::boxed]
+pub async fn run(state: ApiState) {
+    let terms = async {
+        loop {
+            let (control, term) = state.member.next_term().await;
+            let leader = Leader { state: state.clone(), control };
+            let tasks = async {
+                leader.wait_for(|cluster: &Cluster| cluster.protocol >= Protocol::RELEASES).await;
+                tokio::join!(
+                    notify::run(&leader),
+                    follow::run(&leader),
+                    autoscale::run(&leader),
+                    prefetch::run(&leader)
+                )
+            };
+            term.run_until_cancelled(tasks).await;
+        }
+    };
+    state.stop.run_until_cancelled(terms).await;
+}
+
+/// This node while it leads.
+struct Leader {
+    state: ApiState,
+    control: ControlApi,
+}
+
+impl Leader {
+    fn view<R>(&self, read: impl FnOnce(&Tables) -> R) -> R {
+        self.control.store().view(read)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.state.now()
+    }
+
+    /// Waits until the store has a record that meets a condition.
+    async fn wait_for<T: Record>(&self, condition: impl Fn(&T) -> bool) {
+        let exists = |tables: &Tables| tables.of::<T>().iter().any(|record| condition(record));
+        let writes =
+            |event: &RecordEvent| event.of::<T>().and_then(|(_, after)| after).is_some_and(|record| condition(record));
+        let (mut is_met, mut watch) = self.control.store().watch(exists);
+        while !is_met {
+            is_met = match watch.next().await {
+                WatchWakeup::Commits(commits) => commits.iter().flat_map(|commit| &commit.events).any(writes),
+                WatchWakeup::Resync => self.view(exists),
+                // The term ends with the store.
+                WatchWakeup::Closed => std::future::pending().await,
+            };
+        }
+    }
+}

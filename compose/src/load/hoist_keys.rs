@@ -1,0 +1,141 @@
+//! Checks Hoist's own keys, to which the specification's schema allows any value.
+
+use super::node::Node;
+use super::pattern::subject;
+use super::report::LoadReport;
+use crate::diagnostic::nearest;
+use crate::model::hoist_keys::{self, AS_ME, CONTEXT, JOB, KeyError, PROBE, SCALE, SEND, UPDATE};
+
+const PREFIX: &str = "x-hoist";
+const PROJECT_KEYS: [&str; 3] = [AS_ME, CONTEXT, SEND];
+const SERVICE_KEYS: [&str; 6] = [AS_ME, JOB, PROBE, SCALE, SEND, UPDATE];
+
+pub(super) fn check(tree: &Node, report: &mut LoadReport) {
+    // The top level is also where users define anchors, under any name.
+    for (key, value) in own_keys(tree).filter(|(key, _)| !SERVICE_KEYS.contains(key) || PROJECT_KEYS.contains(key)) {
+        let checked = match key {
+            CONTEXT => hoist_keys::context(&value.to_json()).map(drop),
+            SEND => hoist_keys::send(&value.to_json()).map(drop),
+            _ => Ok(()),
+        };
+        warn_if_unknown(key, value, &PROJECT_KEYS, report);
+        report_error(tree, "", checked, report);
+    }
+    for (name, service) in entries(tree.get("services")) {
+        report.set_service(Some(name));
+        for (key, value) in own_keys(service) {
+            warn_if_unknown(key, value, &SERVICE_KEYS, report);
+            let owner = format!("{}: ", subject(["services", name]));
+            report_error(service, &owner, check_service_key(service, key, value), report);
+        }
+        for (key, value) in service.get("deploy").into_iter().flat_map(own_keys) {
+            warn_if_unknown(key, value, &[], report);
+        }
+    }
+    report.set_service(None);
+    let resources = ["networks", "volumes", "secrets", "configs"].map(|section| entries(tree.get(section)));
+    for (key, value) in resources.into_iter().flatten().flat_map(|(_, resource)| own_keys(resource)) {
+        warn_if_unknown(key, value, &[], report);
+    }
+}
+
+fn check_service_key(service: &Node, key: &str, value: &Node) -> Result<(), KeyError> {
+    let value = value.to_json();
+    match key {
+        PROBE => hoist_keys::probes(&value).map(drop),
+        SEND => hoist_keys::send(&value).map(drop),
+        UPDATE => {
+            let image = service.get("image").filter(|_| service.get("build").is_none());
+            hoist_keys::follow(&value, image.and_then(Node::as_str)).map(drop)
+        }
+        SCALE => {
+            hoist_keys::autoscale(&value)?;
+            let mode = service.at(["deploy", "mode"]).and_then(Node::as_str).unwrap_or("replicated");
+            if mode == "replicated" && service.get("container_name").is_none() {
+                return Ok(());
+            }
+            let message = "only a replicated service without container_name can be scaled".to_owned();
+            Err(KeyError { path: vec![SCALE.to_owned()], message })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn entries(node: Option<&Node>) -> impl Iterator<Item = (&str, &Node)> {
+    node.and_then(Node::as_map).into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+fn own_keys(node: &Node) -> impl Iterator<Item = (&str, &Node)> {
+    entries(Some(node)).filter(|(key, _)| key.starts_with(PREFIX))
+}
+
+fn warn_if_unknown(key: &str, value: &Node, known: &[&str], report: &mut LoadReport) {
+    if known.contains(&key) {
+        return;
+    }
+    let all = || SERVICE_KEYS.into_iter().chain(PROJECT_KEYS);
+    let hint = match nearest(key, all()) {
+        Some(CONTEXT) if key == CONTEXT => "; it belongs at the top level".to_owned(),
+        Some(same) if same == key => "; it belongs directly below a service".to_owned(),
+        Some(other) => format!("; did you mean {other:?}?"),
+        None => String::new(),
+    };
+    report.warn(Some(value.key), format!("the key {key:?} is unknown here and has no effect{hint}"));
+}
+
+/// Reports a mistake at the innermost key of its path.
+fn report_error(parent: &Node, owner: &str, checked: Result<(), KeyError>, report: &mut LoadReport) {
+    let Err(error) = checked else { return };
+    let node = error.path.iter().fold(parent, |node, key| node.get(key).unwrap_or(node));
+    report.error(node.key, format!("{owner}{error}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{LoadOptions, load_str};
+
+    /// Returns the errors and warnings of a service `web` with one more line.
+    fn diagnostics(line: &str) -> String {
+        let text = format!("name: shop\nservices:\n  web:\n    image: nginx:1.27\n    {line}\n");
+        match load_str(&text, &LoadOptions::new("/shop")) {
+            Ok(loaded) => loaded.warnings.iter().map(ToString::to_string).collect(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn valid_settings_are_accepted() {
+        for line in [
+            "x-hoist-probe: {ready: {http: 8000/up, interval: 1s}, live: {tcp: '80'}, startup: {grpc: 50051}}",
+            "x-hoist-update: {tags: '~1.27', min_age: 3d, cron: '0 4 * * *', action: apply}",
+            "x-hoist-update: {}",
+            "x-hoist-scale: {max: 8, cpu: 70}",
+            "x-hoist-send: false",
+            "x-other: 1",
+        ] {
+            assert_eq!(diagnostics(line), "", "{line}");
+        }
+    }
+
+    #[test]
+    fn mistakes_are_reported_with_their_line() {
+        for (line, message) in [
+            ("x-hoist-prob: {}", "did you mean \"x-hoist-probe\"?"),
+            ("deploy: {x-hoist-scale: {}}", "it belongs directly below a service"),
+            ("x-hoist-probe: {redy: {tcp: 80}}", "x-hoist-probe.redy: unknown key; did you mean \"ready\"?"),
+            ("x-hoist-probe: {ready: {tcp: 80, http: 80}}", "exactly one of http, tcp and grpc"),
+            ("x-hoist-probe: {live: {http: /up}}", "expected PORT or PORT/PATH"),
+            ("x-hoist-probe: {live: {tcp: 80, interval: 0s}}", "at least 10ms"),
+            ("x-hoist-probe: 80", "expected a mapping"),
+            ("x-hoist-scale: {min: 3, max: 2, cpu: 70}", "2 is less than min"),
+            ("x-hoist-scale: {max: 2, requests: 20}", "not supported"),
+            ("x-hoist-update: {tags: newest}", "expected versions"),
+            ("x-hoist-update: {cron: daily at four}", "x-hoist-update.cron"),
+            ("x-hoist-update: {undo_data: true}", "not supported"),
+            ("x-hoist-send: maybe", "expected true or false"),
+        ] {
+            let found = diagnostics(line);
+            assert!(found.contains("compose.yaml:5:") && found.contains(message), "{line}: {found}");
+        }
+    }
+}

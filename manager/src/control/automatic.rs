@@ -1,0 +1,80 @@
+//! The changes that services undergo without a request: a newer image, and another number of replicas.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use hoist_proto::{
+    id::ServiceId,
+    spec::{
+        FailureAction, Job, Node, SeenImageState, Service, ServiceMode, TaskImage, UpdateConfig, UpdateState,
+        UpdateStatus,
+    },
+};
+
+use super::{ControlApi, ControlError, limits, notifications::change_automation};
+use crate::{hash::spec_hash, jobs, revisions, tasks::update_config};
+
+/// How long a container of an automatic update has to run at least before the update counts as successful.
+const MIN_UPDATE_MONITOR: Duration = Duration::from_secs(10);
+
+impl ControlApi {
+    /// Updates a service to an image that this node has pulled, with a rollback if that fails. `before` is the service
+    /// for which the image was chosen, and `digest` that of its entry among the service's followed images.
+    #[hoist_toolbox::boxed]
+    pub async fn apply_followed_image(
+        &self,
+        before: &Service,
+        name: &str,
+        id: &str,
+        digest: &str,
+    ) -> Result<(), ControlError> {
+        let image = TaskImage { id: id.to_owned(), node: self.inner.node.clone() };
+        let update = self.inner.store.update(|tx| {
+            let there = tx.services().get(&before.id).filter(|there| there.spec == before.spec).cloned();
+            let there = there.ok_or_else(|| ControlError::OutOfSequence { name: before.spec.name.clone() })?;
+            let project = there.spec.compose.as_ref().map(|origin| origin.project.as_str()).unwrap_or_default();
+            revisions::begin(tx, project)?;
+            let mut service = (*there).clone();
+            let mut previous = there.spec.clone();
+            let recorded = revisions::restorable(tx, project).find(|spec| spec_hash(spec) == there.spec_hash);
+            previous.task.image = previous.task.image.or_else(|| recorded?.task.image.clone());
+            service.previous = Some(Box::new(previous));
+            let config = update_config(&there);
+            let monitor = config.monitor.max(MIN_UPDATE_MONITOR);
+            service.spec.update = Some(UpdateConfig { failure_action: FailureAction::Rollback, monitor, ..config });
+            (service.spec.task.container.image, service.spec.task.image) = (name.to_owned(), Some(image.clone()));
+            service.spec.task.force_update += 1;
+            service.spec_hash = spec_hash(&service.spec);
+            let (now, message) = (tx.now(), format!("following the image to {name}"));
+            service.update =
+                Some(UpdateStatus { state: UpdateState::Updating, started: now, completed: None, message });
+            tx.put(service)?;
+            revisions::record(tx, project, "automatic update", &BTreeMap::new())?;
+            change_automation(tx, |automation| {
+                let seen = automation.images.get_mut(&there.spec.name).into_iter().flatten();
+                seen.filter(|seen| seen.digest == digest).for_each(|seen| seen.state = SeenImageState::Applied(now));
+            })
+        });
+        update.await
+    }
+
+    /// Sets the number of replicas of a service that is autoscaled.
+    #[hoist_toolbox::boxed]
+    pub async fn autoscale(&self, id: &ServiceId, replicas: u32) -> Result<(), ControlError> {
+        let update = self.inner.store.update(|tx| {
+            let Some(there) = tx.services().get(id) else { return Ok(()) };
+            let (Some(policy), ServiceMode::Replicated { .. }) = (there.spec.autoscale, there.spec.mode) else {
+                return Ok(());
+            };
+            let mut service = (**there).clone();
+            service.spec.mode = ServiceMode::Replicated { replicas: replicas.min(policy.max).max(policy.min) };
+            limits::check_tasks(tx, [&service.spec].into_iter())?;
+            Ok(tx.put(service)?)
+        });
+        update.await
+    }
+
+    /// Returns the nodes on which a waiting job may start, those whose jobs end soonest first.
+    pub fn nodes_for_job(&self, job: &Job) -> Vec<Node> {
+        self.inner.store.view(|tables| jobs::likely_nodes(tables, job))
+    }
+}

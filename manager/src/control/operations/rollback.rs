@@ -1,0 +1,76 @@
+//! `compose history` and `compose rollback`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use hoist_proto::spec::{ProjectEvent, Revision, RevisionSummary, RollbackOptions, UpOptions};
+use hoist_store::Tables;
+use tokio::sync::mpsc;
+
+use crate::{
+    control::{ControlApi, ControlError, EventStream, plan::plan_rollback, watch::OperationFailure},
+    revisions,
+};
+
+impl ControlApi {
+    /// Returns a project's revisions, the oldest first.
+    pub fn revisions(&self, project: &str) -> Result<Vec<RevisionSummary>, ControlError> {
+        let summary = |revision: &Arc<Revision>| {
+            let images = revision.services.iter().map(|spec| (revisions::key(spec), &spec.task.container.image));
+            RevisionSummary {
+                number: revision.number,
+                created: revision.meta.created,
+                cause: revision.cause.clone(),
+                changes: revision.changes.clone(),
+                images: images.map(|(service, image)| (service.to_owned(), image.clone())).collect(),
+            }
+        };
+        self.project(project)?;
+        Ok(self.inner.store.view(|tables| tables.revisions_of(project).into_iter().map(summary).collect()))
+    }
+
+    /// Returns a project to a revision, and reports the progress. Nothing is stopped unless all images are available.
+    pub fn rollback(&self, project: &str, options: RollbackOptions) -> EventStream {
+        let project = project.to_owned();
+        self.request(|control, events| async move { control.run_rollback(&project, &options, &events).await })
+    }
+
+    async fn run_rollback(
+        &self,
+        project: &str,
+        options: &RollbackOptions,
+        events: &mpsc::Sender<ProjectEvent>,
+    ) -> Result<(), OperationFailure> {
+        self.project(project)?;
+        let revision = self.inner.store.view(|tables| choose(tables, project, options.revision))?;
+        let refused =
+            |why: String| OperationFailure(format!("cannot roll back to revision {}: {why}", revision.number));
+        let mut services = revision.services.clone();
+        for spec in &mut services {
+            let service = revisions::key(spec).to_owned();
+            let located = self.locate_images(&mut spec.task).await;
+            located.map_err(|why| refused(format!("service {service}: {why}")))?;
+        }
+        let mut watcher = self.watcher(events);
+        let written = self.inner.store.update(|tx| {
+            let mut planned = plan_rollback(tx, project, &services)?;
+            std::mem::take(&mut planned.writes).write(tx)?;
+            revisions::record(tx, project, &format!("rollback to {}", revision.number), &BTreeMap::new())?;
+            watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
+            Ok::<_, ControlError>(planned)
+        });
+        let planned = written.await.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
+        self.follow_plan(watcher, planned, &UpOptions { wait: options.wait, ..UpOptions::default() }, events).await
+    }
+}
+
+fn choose(tables: &Tables, project: &str, number: Option<u64>) -> Result<Arc<Revision>, ControlError> {
+    let all = tables.revisions_of(project);
+    let found = match number {
+        Some(number) => all.iter().find(|revision| revision.number == number),
+        None => all.iter().nth_back(1),
+    };
+    found.map(|revision| Arc::clone(revision)).ok_or_else(|| {
+        let wanted = number.map_or("earlier revision".to_owned(), |number| format!("revision {number}"));
+        ControlError::Refused(format!("project {project} has no {wanted}; hoist compose history lists its revisions"))
+    })
+}

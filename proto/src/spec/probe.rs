@@ -1,0 +1,52 @@
+//! Probes: checks that the engine makes over a container's network, so that the image needs no program for them.
+
+use std::{fmt, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+/// The probes of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Probes {
+    /// Decides the container's health, in place of a health check.
+    pub ready: Option<Probe>,
+    /// The container is restarted when this fails.
+    pub live: Option<Probe>,
+    /// The others begin once this has succeeded. The container is restarted if it never does.
+    pub startup: Option<Probe>,
+}
+
+/// A request that is repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    pub port: u16,
+    pub method: ProbeMethod,
+    pub interval: Duration,
+    pub timeout: Duration,
+    /// The number of consecutive failures at which the probe has failed.
+    pub retries: u32,
+    /// How long failures before the first success do not count.
+    pub start_period: Duration,
+}
+
+/// What a probe asks, and what counts as success.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProbeMethod {
+    /// A `GET` whose status is from 200 to 399.
+    Http { path: String },
+    /// A connection that is accepted.
+    Tcp,
+    /// A call of `grpc.health.v1.Health/Check` that returns `SERVING`. An empty service is the whole server.
+    Grpc { service: String },
+}
+
+impl fmt::Display for Probe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.method {
+            ProbeMethod::Http { path } => write!(f, "GET {path} on port {}", self.port),
+            ProbeMethod::Tcp => write!(f, "TCP port {}", self.port),
+            ProbeMethod::Grpc { .. } => write!(f, "gRPC on port {}", self.port),
+        }
+    }
+}
