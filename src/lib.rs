@@ -15,8 +15,9 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     // A re-executed helper does not return from this call.
     hoist_runtime::guard();
-    if let Some(code) =
-        daemon::names::run_if_asked().or_else(|| hoist_device::cdi::run_hook_if_invoked(std::env::args_os()))
+    if let Some(code) = daemon::names::run_if_asked()
+        .or_else(hoist_proxy::run_if_invoked)
+        .or_else(|| hoist_device::cdi::run_hook_if_invoked(std::env::args_os()))
     {
         return code;
     }

@@ -20,6 +20,7 @@ mod overlay;
 mod progress;
 mod records;
 mod report;
+mod routes;
 mod saved;
 mod session;
 pub mod task;

@@ -3,9 +3,10 @@
 use std::io;
 
 use hoist_proto::{
-    spec::{ClusterNetwork, ClusterVolume, NodeDescription},
+    spec::{ClusterNetwork, ClusterVolume, NodeDescription, ProxyReport, RouteTable},
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
+use tokio::sync::watch;
 
 use crate::{ManagerConnection, NetworkChanges, task::Containers};
 
@@ -80,6 +81,16 @@ pub trait Machine: Containers {
 
     /// Connects the machine to the routing mesh, with or without tasks, as soon as its addresses there are known.
     async fn join_mesh(&self) {}
+
+    /// Returns the state of the machine's proxy; `None` if it has none.
+    fn proxy_reports(&self) -> Option<watch::Receiver<ProxyReport>> {
+        None
+    }
+
+    /// Sets what the proxy is to serve.
+    fn set_routes(&self, table: RouteTable) {
+        let _ = table;
+    }
 
     /// Removes networks and volumes whose records are gone, once no container uses them.
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {

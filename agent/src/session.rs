@@ -15,7 +15,7 @@ use tokio_stream::StreamExt;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Code, Status};
 
-use crate::{Dispatchers, Machine, ManagerConnection, progress::ProgressPublisher, worker::Worker};
+use crate::{Dispatchers, Machine, ManagerConnection, progress::ProgressPublisher, routes, worker::Worker};
 
 const INITIAL_RECONNECT_DELAY: Duration = Duration::from_millis(100);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(1500);
@@ -136,6 +136,7 @@ async fn run_session(
         ended = assignments(client.clone(), &session, worker) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
         ended = report_inventory(client.clone(), &session, &**machine, inventory) => ended,
+        ended = routes::exchange(client.clone(), &session, &**machine) => ended,
         ended = progress(client, &session, worker.progress()) => ended,
         () = is_another => Status::aborted("re-registering the node because its certificate changed"),
         () = machine.wait_for_other_devices() => Status::aborted("re-registering the node because its devices changed"),

@@ -32,7 +32,8 @@ impl WithdrawalClient {
     }
 
     /// Returns when no node sends new connections to the task. If the session ends first, asks again in the next one.
-    pub(crate) async fn wait(&self, task: &TaskId) {
+    /// `requests` is how long those of the proxies may take after that.
+    pub(crate) async fn wait(&self, task: &TaskId, requests: Duration) {
         let mut sessions = self.0.subscribe();
         let withdrawn = async {
             loop {
@@ -50,7 +51,7 @@ impl WithdrawalClient {
                 }
             }
         };
-        if tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawn).await.is_err() {
+        if tokio::time::timeout(WITHDRAWAL_TIMEOUT.saturating_add(requests), withdrawn).await.is_err() {
             tracing::warn!(%task, "no manager responded; stopping the task although other nodes may still route traffic to it");
         }
     }

@@ -1,6 +1,7 @@
 //! Metrics in Prometheus' text format, under Docker's names where it has them.
 
 mod devices;
+mod routes;
 mod swarm;
 
 use std::fmt::{Display, Write};
@@ -92,6 +93,7 @@ pub async fn text(state: &ApiState) -> Result<String, ApiError> {
         cache.iter().filter(|entry| !entry.shared).map(|entry| entry.size).sum::<u64>(),
     );
     devices::write(&mut page, state).await?;
+    routes::write(&mut page, state);
     swarm::write(&mut page, state);
     process(&mut page);
     Ok(page.0)

@@ -175,6 +175,11 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/notifications", || get(hoist::notifications::list)),
     leader("/hoist/v1/notifications/{name}", || delete(hoist::notifications::remove).put(hoist::notifications::put)),
     leader("/hoist/v1/notifications/{name}/test", || post(hoist::notifications::test)),
+    leader("/hoist/v1/routes", || get(hoist::routes::list)),
+    leader("/hoist/v1/routes/acme", || {
+        get(hoist::routes::acme).put(hoist::routes::set_acme).delete(hoist::routes::remove_acme)
+    }),
+    leader("/hoist/v1/routes/authority", || get(hoist::routes::authority)),
     leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)),
     here("/hoist/v1/volumes/measure", || post(hoist::volumes::measure)),
     here("/hoist/v1/volumes/copy", || post(hoist::volumes::copy)),

@@ -23,6 +23,8 @@ pub struct ApiState(Arc<ApiStateParts>);
 /// The parts of the daemon that handlers use, and the facts about it.
 pub struct ApiStateParts {
     pub engine: Engine,
+    /// The proxy that serves routes.
+    pub proxy: hoist_proxy::Proxy,
     /// This machine's membership in the cluster.
     pub member: Member,
     /// Processes that were created in containers on other nodes.

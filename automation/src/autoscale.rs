@@ -1,4 +1,4 @@
-//! Adjusts the number of a service's replicas to their CPU load: up at once, and down after five minutes.
+//! Adjusts the number of a service's replicas to their load: up at once, and down after five minutes.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{AutoscalePolicy, CpuReading, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
+    spec::{CpuReading, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
 };
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ const SATURATION: f64 = 0.9;
 const NANOS_PER_CPU: f64 = 1e9;
 
 fn is_autoscaled(service: &Service) -> bool {
-    service.spec.autoscale.is_some() && service.spec.lifecycle == ServiceLifecycle::Running
+    service.spec.autoscale.is_some() && service.spec.lifecycle == ServiceLifecycle::Running && !service.spec.is_asleep()
 }
 
 pub(crate) async fn run(leader: &Leader) {
@@ -40,7 +40,10 @@ pub(crate) async fn run(leader: &Leader) {
                 .map(|service| (service.clone(), tables.tasks_of(&service.id).filter(is_serving).cloned().collect()))
                 .collect()
         });
-        let readings = read_cpu(leader, services.iter().flat_map(|(_, tasks)| tasks)).await;
+        let by_cpu =
+            services.iter().filter(|(service, _)| service.spec.autoscale.is_some_and(|policy| policy.cpu.is_some()));
+        let tasks: Vec<&Arc<Task>> = by_cpu.flat_map(|(_, tasks)| tasks).collect();
+        let readings = read_cpu(leader, tasks.into_iter()).await;
         scalers.retain(|id, _| services.iter().any(|(service, _)| service.id == *id));
         for (service, tasks) in &services {
             let (Some(policy), ServiceMode::Replicated { replicas }) = (service.spec.autoscale, service.spec.mode)
@@ -49,7 +52,11 @@ pub(crate) async fn run(leader: &Leader) {
             };
             let containers = tasks.iter().filter_map(|task| task.status.container_id.as_ref());
             let used: Vec<f64> = containers.filter_map(|id| cpus_between(before.get(id)?, readings.get(id)?)).collect();
-            let needed = needed_replicas(policy, ReplicaSize::of(service), replicas, &used);
+            let for_cpu = policy.cpu.map(|target| needed_replicas(target, ReplicaSize::of(service), replicas, &used));
+            let for_requests = policy.requests.map(|target| {
+                needed_for_requests(target, replicas, leader.control.service_load(&service.spec.name).open)
+            });
+            let needed = for_cpu.max(for_requests).unwrap_or(replicas);
             let wanted = scalers.entry(service.id.clone()).or_default().decide(Instant::now(), replicas, needed);
             let wanted = wanted.min(policy.max).max(policy.min);
             if wanted != replicas {
@@ -102,9 +109,9 @@ impl ReplicaSize {
 }
 
 /// Returns how many replicas the present load needs. `used` has the CPUs of each replica that was measured.
-fn needed_replicas(policy: AutoscalePolicy, size: ReplicaSize, replicas: u32, used: &[f64]) -> u32 {
+fn needed_replicas(percent: u32, size: ReplicaSize, replicas: u32, used: &[f64]) -> u32 {
     let (total, measured) = (used.iter().sum::<f64>(), used.len() as f64);
-    let exact = total / (size.basis * f64::from(policy.cpu) / 100.0);
+    let exact = total / (size.basis * f64::from(percent) / 100.0);
     // A replica that was not measured may be idle because it is starting, or as busy as the others.
     let is_partial = measured < f64::from(replicas);
     if exact <= f64::from(replicas) * (1.0 + TOLERANCE)
@@ -115,6 +122,11 @@ fn needed_replicas(policy: AutoscalePolicy, size: ReplicaSize, replicas: u32, us
     let is_saturated =
         exact > f64::from(replicas) && size.limit.is_some_and(|limit| total >= measured * limit * SATURATION);
     (if is_saturated { exact.max(2.0 * measured) } else { exact }).ceil() as u32
+}
+
+fn needed_for_requests(target: u32, replicas: u32, open: u64) -> u32 {
+    let exact = open as f64 / f64::from(target);
+    if (exact / f64::from(replicas) - 1.0).abs() <= TOLERANCE { replicas } else { exact.ceil() as u32 }
 }
 
 /// What one service has needed recently.
@@ -140,7 +152,7 @@ impl Scaler {
 mod tests {
     use super::*;
 
-    const POLICY: AutoscalePolicy = AutoscalePolicy { min: 1, max: 20, cpu: 70 };
+    const TARGET: u32 = 70;
     const SIZE: ReplicaSize = ReplicaSize { basis: 1.0, limit: Some(1.0) };
 
     /// Returns the number of replicas after each sample of a load in CPUs, which they share.
@@ -149,7 +161,7 @@ mod tests {
         let sample = |load: f64| {
             now += SAMPLE_INTERVAL;
             let used = vec![(load / f64::from(replicas)).min(1.0); replicas as usize];
-            replicas = scaler.decide(now, replicas, needed_replicas(POLICY, SIZE, replicas, &used)).max(POLICY.min);
+            replicas = scaler.decide(now, replicas, needed_replicas(TARGET, SIZE, replicas, &used)).max(1);
             replicas
         };
         loads.into_iter().map(sample).collect()
@@ -173,9 +185,14 @@ mod tests {
     }
 
     #[test]
+    fn open_requests_are_shared_among_replicas() {
+        assert_eq!([0, 20, 42, 45, 200].map(|open| needed_for_requests(20, 2, open)), [0, 1, 2, 3, 10]);
+    }
+
+    #[test]
     fn replicas_that_were_not_measured_cause_no_change() {
-        assert_eq!(needed_replicas(POLICY, SIZE, 4, &[]), 4);
-        assert_eq!(needed_replicas(POLICY, SIZE, 4, &[1.0, 1.0]), 4);
-        assert_eq!(needed_replicas(POLICY, SIZE, 4, &[0.1, 0.1, 0.1]), 4);
+        assert_eq!(needed_replicas(TARGET, SIZE, 4, &[]), 4);
+        assert_eq!(needed_replicas(TARGET, SIZE, 4, &[1.0, 1.0]), 4);
+        assert_eq!(needed_replicas(TARGET, SIZE, 4, &[0.1, 0.1, 0.1]), 4);
     }
 }

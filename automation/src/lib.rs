@@ -3,17 +3,21 @@
 //! - `notify` finds problems and events, and delivers messages about them.
 //! - `follow` looks for newer images of services, and applies them.
 //! - `autoscale` adjusts the number of replicas to their load.
+//! - `sleep` scales services without requests to zero, and back.
+//! - `certificates` obtains and renews the certificates of routed hosts.
 //! - `prefetch` downloads the images of jobs while they wait.
 //!
-//! The four know nothing of each other. Each waits for a record that needs it, and has no timer until then. What must
+//! They know nothing of each other. Each waits for a record that needs it, and has no timer until then. What must
 //! survive a change of leader is in the store.
 
 #![forbid(unsafe_code)]
 
 mod autoscale;
+mod certificates;
 mod follow;
 mod notify;
 mod prefetch;
+mod sleep;
 
 use hoist_api::ApiState;
 use hoist_manager::control::ControlApi;
@@ -33,7 +37,9 @@ pub async fn run(state: ApiState) {
                     notify::run(&leader),
                     follow::run(&leader),
                     autoscale::run(&leader),
-                    prefetch::run(&leader)
+                    prefetch::run(&leader),
+                    sleep::run(&leader),
+                    certificates::run(&leader)
                 )
             };
             term.run_until_cancelled(tasks).await;

@@ -22,6 +22,7 @@ const MENU_ITEMS: [&[(&str, &str)]; 3] = [
         ("/images", "Images"),
         ("/volumes", "Volumes"),
         ("/networks", "Networks"),
+        ("/routes", "Routes"),
         ("/nodes", "Nodes"),
         ("/disk", "Disk"),
     ],

@@ -15,6 +15,7 @@ pub mod machines;
 pub mod overview;
 pub mod project;
 pub mod projects;
+pub mod routes;
 pub mod services;
 pub mod terminal;
 pub mod volume;

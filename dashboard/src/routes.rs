@@ -31,6 +31,7 @@ pub fn routes(door: DashboardEndpoint) -> Router {
         .route("/tasks/{id}", get(services::task))
         .route("/services", get(services::list))
         .route("/services/{id}", get(services::show))
+        .route("/routes", get(routes::list))
         .route("/projects", get(projects::show))
         .route("/projects/{name}", get(project::show))
         .route("/projects/{name}/changes", get(project::changes))

@@ -11,7 +11,7 @@ use hoist_toolbox::json::digest;
 /// [`config_hash`]: hoist_proto::spec::ComposeOrigin::config_hash
 pub(crate) fn spec_hash(spec: &ServiceSpec) -> String {
     let task = &spec.task;
-    match &spec.compose {
+    let hash = match &spec.compose {
         Some(origin) => digest(&(
             &origin.config_hash,
             // Different names require different containers, too.
@@ -29,6 +29,11 @@ pub(crate) fn spec_hash(spec: &ServiceSpec) -> String {
             &task.volumes,
             &task.bound_to,
         )),
+    };
+    // A routed task has a probe for this port, and an address on the routing mesh.
+    match task.route_port {
+        Some(port) => digest(&(hash, port)),
+        None => hash,
     }
 }
 

@@ -35,6 +35,12 @@ pub trait ImageSource: Send + Sync + 'static {
     /// Returns the id of an image that is on this machine; `None` when it is not.
     fn find<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>>;
 
+    /// Returns the TCP ports that an image on this machine exposes.
+    fn exposed_ports<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Vec<u16>> + Send + 'a>> {
+        let _ = image;
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// Returns the id of an image that was built: by the manager `at`, if one is given, and otherwise by this or any
     /// other manager.
     fn find_built<'a>(

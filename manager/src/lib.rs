@@ -41,6 +41,7 @@ mod protocol_version;
 mod queue;
 mod retry;
 mod revisions;
+mod routes;
 mod scheduler;
 mod sweep;
 mod tasks;

@@ -152,9 +152,16 @@ impl Manager {
         let lookup = Arc::new(move |id| lookup.as_ref().and_then(|peers: &RaftPeers| peers.address(id)));
         let leadership = Leadership::new(&raft, lookup);
         let progress = ProgressBroadcaster::default();
-        let dispatcher = Dispatcher::new(store.clone(), progress.clone(), leadership.clone(), callers);
-        let control =
-            ControlApi::new(store.clone(), progress, own.node.clone(), own.images.clone(), cancel.child_token());
+
+        let control = ControlApi::new(
+            store.clone(),
+            progress.clone(),
+            own.node.clone(),
+            own.images.clone(),
+            cancel.child_token(),
+        );
+        let dispatcher =
+            Dispatcher::new(store.clone(), progress, control.inner.routes.clone(), leadership.clone(), callers);
         let mut running = JoinSet::new();
         if let Some(peers) = peers.clone() {
             let (store, cancel) = (store.clone(), cancel.child_token());

@@ -116,8 +116,12 @@ fn changes(mut before: BTreeMap<&str, &ServiceSpec>, services: &[ServiceSpec]) -
 fn change(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let (was, is) = (&old.task, &new.task);
     if spec_hash(old) == spec_hash(new) {
-        let is_scaled = old.mode != new.mode && new.autoscale.is_none();
-        let has_other_rules = (&old.follow, old.autoscale) != (&new.follow, new.autoscale);
+        let is_scaled = old.mode != new.mode && new.autoscale.is_none() && new.sleep_after.is_none();
+        let has_other_rules =
+            (&old.follow, old.autoscale, old.sleep_after) != (&new.follow, new.autoscale, new.sleep_after);
+        if old.routes != new.routes {
+            return Some("routes".to_owned());
+        }
         return is_scaled.then_some("replicas").or(has_other_rules.then_some("settings")).map(str::to_owned);
     }
     Some(if was.container.image != is.container.image {

@@ -50,6 +50,7 @@ pub const DEFAULT_CLUSTER_PORT: u16 = 2377;
 /// The resources that the supervisor passes to the components that it starts.
 pub struct NodeDependencies {
     pub engine: Engine,
+    pub proxy: hoist_proxy::Proxy,
     pub images: Arc<dyn ImageSource>,
     pub clock: SharedClock,
     pub data_root: std::path::PathBuf,

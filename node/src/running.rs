@@ -141,6 +141,7 @@ impl RunningNode {
         let parts = &member.inner.parts;
         Agent::start(AgentConfig {
             engine: parts.engine.clone(),
+            proxy: parts.proxy.clone(),
             node: node.clone(),
             data_root: parts.data_root.clone(),
             clock: parts.clock.clone(),

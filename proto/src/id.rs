@@ -213,6 +213,9 @@ id_type!(
     /// A container's connection to a network of the cluster, when the container does not belong to a task.
     AttachmentId, "attachment", "25 digits and lower-case letters", Base36);
 id_type!(
+    /// The certificate of a routed host.
+    CertificateId, "certificate", "25 digits and lower-case letters", Base36);
+id_type!(
     /// A revision of a project.
     RevisionId, "revision", "25 digits and lower-case letters", Base36);
 id_type!(

@@ -51,6 +51,7 @@ pub async fn build(
     networks_options.instance.clone_from(&roots.instance);
     networks_options.own_namespace = rootless_daemon::mapping().is_some();
     super::network::apply(settings, &mut networks_options)?;
+    let proxy = hoist_proxy::Proxy::new(settings.routes.clone(), &roots.run, networks_options.namespace_pin());
     let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
     // The image store and the networks are independent, so open them concurrently.
@@ -95,6 +96,7 @@ pub async fn build(
     let member = Arc::new(OnceLock::new());
     let supervisor = Supervisor::start(hoist_cluster::NodeDependencies {
         engine: engine.clone(),
+        proxy: proxy.clone(),
         images: Arc::new(LocalImages { engine: engine.clone(), member: member.clone() }),
         clock: clock.clone(),
         data_root: roots.data.clone(),
@@ -111,6 +113,7 @@ pub async fn build(
         .map_err(DaemonError::part("cannot open the build directory"))?;
     let state = ApiState::new(ApiStateParts {
         engine,
+        proxy,
         builds,
         member: supervisor.member().clone(),
         remote_execs: RemoteExecs::default(),
@@ -132,14 +135,19 @@ impl DaemonComponents {
         run_root: &Path,
         job: Option<&HostBatchJob>,
     ) -> Result<(), DaemonError> {
+        let proxy = self.state.proxy.clone();
+        let proxying = tokio::spawn(async move { proxy.run().await });
         let ended = self.supervisor.run(stop).await;
+        proxying.abort();
         self.state.tasks.close();
         service::notify_state("STOPPING=1");
         if job.is_some_and(HostBatchJob::is_over) {
             tracing::info!("the batch job has ended: stopping all containers");
+            self.state.proxy.stop();
             self.state.engine.shut_down().await;
         } else if service::is_being_removed(run_root) {
             tracing::info!("Hoist is being removed: stopping all containers");
+            self.state.proxy.stop();
             service::with_extended_timeout(self.state.engine.shut_down()).await;
         } else if service::is_machine_stopping().await {
             tracing::info!("the machine is shutting down: stopping all containers");

@@ -104,6 +104,19 @@ impl ImageSource for LocalImages {
         Box::pin(async move { self.engine.images().get(image).await.ok().map(|image| image.id.to_string()) })
     }
 
+    fn exposed_ports<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Vec<u16>> + Send + 'a>> {
+        Box::pin(async move {
+            let ports = self
+                .engine
+                .images()
+                .get(image)
+                .await
+                .map(|image| image.config.config.exposed_ports)
+                .unwrap_or_default();
+            ports.iter().filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect()
+        })
+    }
+
     fn find_built<'a>(
         &'a self,
         image: &'a str,

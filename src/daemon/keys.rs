@@ -65,6 +65,7 @@ pub const SUPPORTED_KEYS: &[&str] = &[
     "proxies",
     "raw-logs",
     "registry-mirrors",
+    "routes",
     "runtimes",
     "seccomp-profile",
     "selinux-enabled",

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::support::{self, TestHost, cluster::TestCluster, wait_until};
 
-const DASHBOARD_PAGES: [&str; 19] = [
+const DASHBOARD_PAGES: [&str; 20] = [
     "/",
     "/containers",
     "/services",
@@ -25,6 +25,7 @@ const DASHBOARD_PAGES: [&str; 19] = [
     "/volumes",
     "/volumes/demo_data",
     "/networks",
+    "/routes",
     "/nodes",
     "/disk",
 ];

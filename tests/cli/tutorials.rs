@@ -32,6 +32,11 @@ fn the_tutorial_of_three_machines_works() {
 }
 
 #[test]
+fn the_tutorial_of_https_works() {
+    follow(&TestHost::new(), &read("docs/tutorials/https.md"));
+}
+
+#[test]
 fn the_tutorial_of_moving_from_docker_works() {
     let host = TestHost::new();
     let docker = Dockerd::start(&host);

@@ -1,6 +1,8 @@
 // Adds up the ranks of all tasks, and counts those on the first task's machine. With an argument, the last task aborts.
 #include <mpi.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
 
 int main(int count, char **arguments) {
   int rank, size, sum = 0, neighbours, sent[64], received[64];
@@ -16,5 +18,10 @@ int main(int count, char **arguments) {
   MPI_Comm_split_type(MPI_COMM_WORLD, MPI_COMM_TYPE_SHARED, 0, MPI_INFO_NULL, &machine);
   MPI_Comm_size(machine, &neighbours);
   if (rank == 0) printf("%d tasks, %d here, sum %d\n", size, neighbours, sum);
+  if (getenv("SKIP_FINALIZE")) {
+    fflush(stdout);
+    MPI_Barrier(MPI_COMM_WORLD);
+    _exit(0);
+  }
   MPI_Finalize();
 }

@@ -21,6 +21,7 @@ mod probes;
 mod project_files;
 mod recovery;
 mod releases;
+mod routes;
 mod service_updates;
 mod services;
 mod slurm;

@@ -17,6 +17,16 @@ use crate::support::{
 };
 
 #[test]
+fn routes_are_served_at_ports_that_the_user_may_open() {
+    let user = TestUser::plain(64130);
+    user.write(".config/hoist/daemon.json", r#"{"routes": {"http-port": 8080, "https-port": 8443}}"#);
+    user.write("compose.yaml", "services: {web: {image: hoist/hello, command: serve, x-hoist-route: shop.localhost}}");
+    let up = user.hoist(&["up", "-d"]);
+    assert!(up.code == 0 && up.stderr.contains("https://shop.localhost:8443/"), "{up:?}");
+    assert!(run(user.command("curl").args(["-sSk", "https://shop.localhost:8443/"])).ok().contains("Hello"));
+}
+
+#[test]
 fn single_id_mapping_runs_containers_and_user_owns_all_files() {
     let user = TestUser::plain(64101);
     assert_eq!(user.hoist(&["run", "--rm", "busybox", "id", "-u"]).ok(), "0\n");

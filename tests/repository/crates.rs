@@ -27,6 +27,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-runtime", &["hoist-proto"]),
     ("hoist-image", &["hoist-proto", "hoist-oci"]),
     ("hoist-network", &["hoist-proto"]),
+    ("hoist-proxy", &["hoist-proto", "hoist-link", "hoist-network", "hoist-runtime"]),
     ("hoist-volume", &["hoist-proto"]),
     ("hoist-build", &["hoist-proto", "hoist-oci"]),
     ("hoist-device", &["hoist-proto", "hoist-choice"]),
@@ -60,12 +61,22 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-docker", &["hoist-proto", "hoist-image", "hoist-build"]),
     (
         "hoist-cluster",
-        &["hoist-proto", "hoist-link", "hoist-manager", "hoist-raft", "hoist-agent", "hoist-engine", "hoist-image"],
+        &[
+            "hoist-proto",
+            "hoist-link",
+            "hoist-manager",
+            "hoist-raft",
+            "hoist-agent",
+            "hoist-engine",
+            "hoist-image",
+            "hoist-proxy",
+        ],
     ),
     (
         "hoist-api",
         &[
             "hoist-docker",
+            "hoist-proxy",
             "hoist-cluster",
             "hoist-proto",
             "hoist-link",
@@ -103,7 +114,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-device",
         ],
     ),
-    ("hoist-automation", &["hoist-api", "hoist-proto", "hoist-manager", "hoist-store", "hoist-image"]),
+    ("hoist-automation", &["hoist-api", "hoist-link", "hoist-proto", "hoist-manager", "hoist-store", "hoist-image"]),
     ("hoist-args", &["hoist-proto"]),
     // The command line knows the API's types, but not the server.
     ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),
@@ -154,6 +165,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         "hoist-agent",
         &[
             "hoist-proto",
+            "hoist-proxy",
             "hoist-link",
             "hoist-engine",
             "hoist-image",

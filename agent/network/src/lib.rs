@@ -49,4 +49,5 @@ pub use netns::{connect, connect_local, tcp_socket};
 pub use networks::Networks;
 pub use options::{DnsOptions, NetworksConfig, SubnetPool};
 pub use port_range::PortRange;
+pub use ports::port_holder;
 pub use subnet::{InvalidSubnetError, Subnet};

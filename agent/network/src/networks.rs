@@ -38,8 +38,6 @@ pub struct Networks {
     _keeper: Arc<BackgroundTaskGuard>,
 }
 
-/// The file in the run root to which the rootless network namespace is pinned.
-const ROOTLESS_NAMESPACE_FILE: &str = "networks";
 /// How often the host's settings are checked if no notification arrives.
 const HOST_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum time between two checks, because a starting firewall makes many changes at once.
@@ -99,13 +97,12 @@ impl Networks {
     /// [`Error::State`], [`Error::Corrupt`] for its files, [`Error::Netlink`] from the kernel.
     #[hoist_toolbox::boxed]
     pub async fn open(options: NetworksConfig) -> Result<Self, Error> {
-        let path = options.run_root.join(ROOTLESS_NAMESPACE_FILE);
-        let own = options.own_namespace;
-        let place = blocking(move || match own {
-            true => {
+        let pin = options.namespace_pin();
+        let place = blocking(move || match pin {
+            Some(path) => {
                 NetworkNamespaces::rootless(&path).map_err(|source| Error::Namespace { path, action: "create", source })
             }
-            false => Ok(NetworkNamespaces::default()),
+            None => Ok(NetworkNamespaces::default()),
         })
         .await?;
         let here = place.clone();

@@ -132,3 +132,13 @@ impl Default for DnsOptions {
         Self { resolv_conf: "/etc/resolv.conf".into(), servers: Vec::new() }
     }
 }
+
+/// The file in the run root to which the rootless network namespace is pinned.
+const ROOTLESS_NAMESPACE_FILE: &str = "networks";
+
+impl NetworksConfig {
+    /// Returns where the namespace of the networks is pinned, if they have one of their own.
+    pub fn namespace_pin(&self) -> Option<PathBuf> {
+        self.own_namespace.then(|| self.run_root.join(ROOTLESS_NAMESPACE_FILE))
+    }
+}

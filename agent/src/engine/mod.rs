@@ -7,6 +7,7 @@
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
+//! - `routes` completes the table of the proxy with what only this node knows.
 //! - `images` finds nodes that have an image, `blobs` those from which to read its layers, and `pull` reports the
 //!   progress of a pull.
 //! - `secrets` restores secrets after a reboot, `cluster_data` exchanges information about volumes and images with the
@@ -26,6 +27,7 @@ mod networks;
 mod prepare;
 mod pull;
 mod resources;
+mod routes;
 mod script;
 mod secrets;
 mod start;
@@ -44,17 +46,19 @@ use hoist_engine::{Engine, EventSubscription};
 use hoist_proto::{
     id::{NodeId, ServiceId},
     label::TASK,
-    spec::{ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription},
+    spec::{ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription, ProxyReport, RouteTable},
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Machine, ManagerConnection, NetworkChanges, identity, progress::ProgressPublisher, records::NodeRecords};
 use attach::NetworkAttachments;
 pub use images::{ImageNodes, NoImageNodes};
 use resources::NodeResources;
+use routes::NodeRoutes;
+use secrets::SealedFile;
 pub use start::AgentConfig;
 
 /// How often to check whether a device was taken, so that the manager can be notified.
@@ -80,6 +84,7 @@ struct EngineMachineInner {
     resources: NodeResources,
     progress: ProgressPublisher,
     attachments: NetworkAttachments,
+    routes: NodeRoutes,
     image_nodes: Arc<dyn ImageNodes>,
     /// The agent's own directory.
     dir: PathBuf,
@@ -121,6 +126,7 @@ impl EngineMachine {
             resources: NodeResources::new(config.engine.clone(), progress.clone()),
             progress,
             attachments: NetworkAttachments::default(),
+            routes: NodeRoutes::new(config.proxy.clone()),
             image_nodes: config.images.clone(),
             releases: Mutex::new(collect::load(&dir)),
             may_collect: Notify::new(),
@@ -157,6 +163,7 @@ impl EngineMachine {
             if event.kind != "container" || event.action.starts_with("exec_") {
                 continue;
             }
+            self.inner.routes.note_container_event(&event.actor.attributes);
             let is_gone = event.action == "destroy";
             self.wake(&event.actor.id, is_gone);
             if is_gone {
@@ -251,12 +258,12 @@ impl Machine for EngineMachine {
 
     async fn load_secrets(&self) -> io::Result<Option<Vec<u8>>> {
         let dir = self.inner.dir.clone();
-        blocking(move || secrets::load(&dir)).await
+        blocking(move || SealedFile::SECRETS.load(&dir)).await
     }
 
     async fn save_secrets(&self, saved: Option<Vec<u8>>) -> io::Result<()> {
         let dir = self.inner.dir.clone();
-        blocking(move || secrets::save(&dir, saved.as_deref())).await
+        blocking(move || SealedFile::SECRETS.save(&dir, saved.as_deref())).await
     }
 
     async fn restore_secrets(&self) {
@@ -291,6 +298,14 @@ impl Machine for EngineMachine {
 
     async fn join_mesh(&self) {
         self.connect_to_mesh().await;
+    }
+
+    fn proxy_reports(&self) -> Option<watch::Receiver<ProxyReport>> {
+        Some(self.inner.routes.reports())
+    }
+
+    fn set_routes(&self, table: RouteTable) {
+        self.inner.routes.set_table(table);
     }
 
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {

@@ -1,6 +1,9 @@
 //! Restores the secrets of tasks after a reboot, which erases the in-memory copies that their containers mount.
 
-use std::{io, path::Path};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use hoist_link::UnlockKey;
 use hoist_proto::{label::TASK_SERVICE, spec::Task};
@@ -8,32 +11,41 @@ use hoist_toolbox::AtomicWrite;
 
 use super::{EngineMachine, labels::SPEC_HASH_LABEL};
 
-const SECRETS_FILE: &str = "secrets";
-const SECRETS_KEY_FILE: &str = "secrets.key";
+/// A file in the agent's directory that is encrypted with a key of its own.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SealedFile(&'static str);
 
-/// Reads and decrypts the saved secrets.
-pub(super) fn load(dir: &Path) -> io::Result<Option<Vec<u8>>> {
-    let Some((sealed, key)) = read(&dir.join(SECRETS_FILE))?.zip(read_key(dir)?) else { return Ok(None) };
-    key.unlock(SECRETS_FILE, &sealed).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
-}
+impl SealedFile {
+    pub const SECRETS: Self = Self("secrets");
+    pub const ROUTES: Self = Self("routes");
 
-/// Encrypts and saves secrets; `None` removes them together with their key.
-pub(super) fn save(dir: &Path, secrets: Option<&[u8]>) -> io::Result<()> {
-    let Some(secrets) = secrets else {
-        return [SECRETS_KEY_FILE, SECRETS_FILE].iter().try_for_each(|name| {
-            match fs_err::remove_file(dir.join(name)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                removed => removed,
-            }
-        });
-    };
-    let key = read_key(dir)?.unwrap_or_else(UnlockKey::random);
-    AtomicWrite::PRIVATE.write_if_changed(&dir.join(SECRETS_KEY_FILE), &key.0)?;
-    AtomicWrite::PRIVATE.write(&dir.join(SECRETS_FILE), &key.lock(SECRETS_FILE, secrets))
-}
+    fn key_path(self, dir: &Path) -> PathBuf {
+        dir.join(self.0).with_extension("key")
+    }
 
-fn read_key(dir: &Path) -> io::Result<Option<UnlockKey>> {
-    Ok(read(&dir.join(SECRETS_KEY_FILE))?.and_then(|bytes| bytes.try_into().ok()).map(UnlockKey))
+    pub fn load(self, dir: &Path) -> io::Result<Option<Vec<u8>>> {
+        let Some((sealed, key)) = read(&dir.join(self.0))?.zip(self.read_key(dir)?) else { return Ok(None) };
+        key.unlock(self.0, &sealed).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
+    /// `None` removes the file together with its key.
+    pub fn save(self, dir: &Path, content: Option<&[u8]>) -> io::Result<()> {
+        let Some(content) = content else {
+            return [self.key_path(dir), dir.join(self.0)].iter().try_for_each(|path| {
+                match fs_err::remove_file(path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                    removed => removed,
+                }
+            });
+        };
+        let key = self.read_key(dir)?.unwrap_or_else(UnlockKey::random);
+        AtomicWrite::PRIVATE.write_if_changed(&self.key_path(dir), &key.0)?;
+        AtomicWrite::PRIVATE.write(&dir.join(self.0), &key.lock(self.0, content))
+    }
+
+    fn read_key(self, dir: &Path) -> io::Result<Option<UnlockKey>> {
+        Ok(read(&self.key_path(dir))?.and_then(|bytes| bytes.try_into().ok()).map(UnlockKey))
+    }
 }
 
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {

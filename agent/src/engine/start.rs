@@ -4,6 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use hoist_engine::Engine;
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
+use hoist_proxy::Proxy;
 
 use super::{EngineMachine, ImageNodes};
 use crate::{Agent, Dispatchers, NodeConfig, agent::AgentSharedState};
@@ -12,6 +13,7 @@ use crate::{Agent, Dispatchers, NodeConfig, agent::AgentSharedState};
 #[derive(Clone)]
 pub struct AgentConfig {
     pub engine: Engine,
+    pub proxy: Proxy,
     /// The id of this node: see [`crate::node_id`].
     pub node: NodeId,
     /// The assignments that the agent has received are stored below `<data_root>/agent`.
@@ -39,6 +41,8 @@ impl Agent {
         shared.loops.spawn(async move { collector.collect(cancel).await });
         let (reporter, cancel) = (machine.clone(), shared.cancel.clone());
         shared.loops.spawn(async move { reporter.report_blobs(cancel).await });
+        let (router, cancel) = (machine.clone(), shared.cancel.clone());
+        shared.loops.spawn(async move { router.serve_routes(cancel).await });
         let AgentConfig { node, clock, protocol, dispatchers, .. } = config;
         Self::run(Arc::new(machine), NodeConfig { node, clock, protocol, dispatchers }, shared).await
     }

@@ -339,13 +339,14 @@ impl TaskDriver {
     /// Waits until all nodes have stopped sending new connections to the task; existing connections may finish
     /// meanwhile.
     async fn drain(&self, task: &Task) {
+        let requests = task.spec.request_drain_timeout();
         if self.status.state == TaskState::Running
             && self.container.is_some()
-            && self.worker.inner.records.is_service_backend(task)
+            && (requests.is_some() || self.worker.inner.records.is_service_backend(task))
         {
             // Only a stop that the manager ordered is already propagating to the other nodes.
             if task.desired > TaskState::Running {
-                self.worker.inner.withdrawals.wait(&task.id).await;
+                self.worker.inner.withdrawals.wait(&task.id, requests.unwrap_or_default()).await;
             }
             tokio::time::sleep(CONNECTION_DRAIN_PERIOD).await;
         }

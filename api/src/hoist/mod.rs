@@ -31,6 +31,7 @@ pub mod node_reports;
 pub mod nodes;
 pub mod notifications;
 pub mod projects;
+pub mod routes;
 pub mod run;
 mod session;
 pub mod snapshot;

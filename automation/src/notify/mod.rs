@@ -1,6 +1,6 @@
 //! Sends one message when a problem begins, and one when it ends.
 //!
-//! `services`, `nodes` and `jobs` describe the present. The difference to what was announced is written to the store
+//! `services`, `nodes`, `routes` and `jobs` describe the present. The difference to what was announced is written to the store
 //! together with its messages, so a new leader neither repeats nor loses one. `delivery` sends them, as `format` words
 //! them.
 
@@ -8,6 +8,7 @@ mod delivery;
 mod format;
 mod jobs;
 mod nodes;
+mod routes;
 mod services;
 
 use std::{
@@ -65,6 +66,9 @@ async fn announce(leader: &Leader, conditions: &Mutex<nodes::Conditions>) {
             }
             jobs::find(tables, now, &mut findings);
         });
+        if leader.view(|tables| tables.automation().is_some_and(|automation| has_channels(automation))) {
+            routes::find(&leader.control.routes(), now, &mut findings);
+        }
         first_seen.retain(|key, _| findings.problems.contains_key(key));
         for (key, (notice, _)) in &mut findings.problems {
             notice.since = *first_seen.entry(key.clone()).or_insert(notice.since);

@@ -26,6 +26,7 @@ pub mod node;
 pub mod notify;
 pub mod plugin;
 pub mod registry;
+pub mod route;
 pub mod service;
 pub mod stack;
 pub mod swarm;
@@ -138,6 +139,14 @@ top_level! {
     /// Show GPU and CPU hours by user, project or day
     #[command(display_order = 1)]
     Usage(job::UsageArgs),
+    /// Show the host names that services have, and manage their certificates
+    #[command(
+        display_order = 1,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist route ls"
+    )]
+    Route { #[command(subcommand)] command: route::RouteCommand },
     /// Send messages when problems begin and end
     #[command(
         display_order = 1,

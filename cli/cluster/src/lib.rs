@@ -10,5 +10,6 @@ pub mod gpu;
 pub mod lab;
 pub mod node;
 pub mod notify;
+pub mod route;
 pub mod service;
 pub mod swarm;

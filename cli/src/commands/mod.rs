@@ -11,7 +11,7 @@ pub mod system;
 pub mod unshare;
 
 use hoist_cli_base::each;
-pub use hoist_cli_cluster::{device, file, gpu, lab, node, notify, service, swarm};
+pub use hoist_cli_cluster::{device, file, gpu, lab, node, notify, route, service, swarm};
 pub use hoist_cli_compose::{build, compose};
 use hoist_cli_engine::prompt;
 pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
@@ -93,6 +93,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Gpu { command } => gpu::run(cx, command).await,
         C::Queue(args) => job::queue(cx, args).await,
         C::Usage(args) => job::usage(cx, args).await,
+        C::Route { command } => route::run(cx, command).await,
         C::Notify { command } => notify::run(cx, command).await,
         C::Sbatch(args) => job::slurm::run(cx, "sbatch", args).await,
         C::Srun(args) => job::slurm::run(cx, "srun", args).await,

@@ -14,6 +14,7 @@ mod one_off;
 mod pairs;
 pub mod pre_start;
 mod resources;
+mod routes;
 mod security;
 mod unsupported;
 
@@ -175,6 +176,7 @@ fn one_service(
         ..TaskSpec::default()
     };
     let pulled = service.image.as_deref().filter(|_| service.build.is_none());
+    let scaling = problems.read_key(service, hoist_keys::SCALE, hoist_keys::scaling).unwrap_or_default();
     let spec = ServiceSpec {
         name: service_name(&project.name, &service.name),
         labels: deploy::labels(&project.name, service),
@@ -195,9 +197,15 @@ fn one_service(
         rollback: deploy::update(service, |deploy| deploy.rollback_config.as_ref(), problems),
         endpoint_mode: deploy::endpoint_mode(service, problems),
         follow: problems.read_key(service, hoist_keys::UPDATE, |value| hoist_keys::follow(value, pulled)).map(Box::new),
-        autoscale: problems.read_key(service, hoist_keys::SCALE, hoist_keys::autoscale),
+        autoscale: scaling.policy,
+        sleep_after: scaling.idle,
+        routes: routes::routes(service, problems),
         ..ServiceSpec::default()
     };
+    if scaling.counts_requests() && spec.all_routes().is_ok_and(|routes| routes.is_empty()) {
+        problems
+            .add(&service.name, "idle and requests of x-hoist-scale need an x-hoist-route, which counts the requests");
+    }
     DesiredService {
         key: service.name.clone(),
         spec,

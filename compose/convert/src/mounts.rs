@@ -8,7 +8,7 @@ use hoist_proto::{
 
 use super::{
     ConversionErrors, ConversionInputs, DesiredFile, DesiredProject, DesiredResource, resource_labels,
-    resources::bytes, security::first_container,
+    resources::bytes, routes::SECRET_PREFIX, security::first_container,
 };
 use crate::pairs::pairs;
 
@@ -188,6 +188,8 @@ pub(super) fn stored_files(
         .flat_map(|service| &service.spec.task.container.files)
         .map(|file| (file.secret, file.source.clone()))
         .collect();
+    let of_routes = desired.services.iter().flat_map(|service| service.spec.route_secrets());
+    used.extend(of_routes.filter_map(|reference| Some((true, reference.strip_prefix(SECRET_PREFIX)?.to_owned()))));
     used.sort();
     used.dedup();
     for (secret, key) in used {

@@ -4,11 +4,11 @@ use super::node::Node;
 use super::pattern::subject;
 use super::report::LoadReport;
 use crate::diagnostic::nearest;
-use crate::model::hoist_keys::{self, AS_ME, CONTEXT, JOB, KeyError, PROBE, SCALE, SEND, UPDATE};
+use crate::model::hoist_keys::{self, AS_ME, CONTEXT, JOB, KeyError, PROBE, ROUTE, SCALE, SEND, UPDATE};
 
 const PREFIX: &str = "x-hoist";
 const PROJECT_KEYS: [&str; 3] = [AS_ME, CONTEXT, SEND];
-const SERVICE_KEYS: [&str; 6] = [AS_ME, JOB, PROBE, SCALE, SEND, UPDATE];
+const SERVICE_KEYS: [&str; 7] = [AS_ME, JOB, PROBE, ROUTE, SCALE, SEND, UPDATE];
 
 pub(super) fn check(tree: &Node, report: &mut LoadReport) {
     // The top level is also where users define anchors, under any name.
@@ -26,7 +26,7 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
         for (key, value) in own_keys(service) {
             warn_if_unknown(key, value, &SERVICE_KEYS, report);
             let owner = format!("{}: ", subject(["services", name]));
-            report_error(service, &owner, check_service_key(service, key, value), report);
+            report_error(service, &owner, check_service_key(tree, service, key, value), report);
         }
         for (key, value) in service.get("deploy").into_iter().flat_map(own_keys) {
             warn_if_unknown(key, value, &[], report);
@@ -39,17 +39,23 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
     }
 }
 
-fn check_service_key(service: &Node, key: &str, value: &Node) -> Result<(), KeyError> {
+fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Result<(), KeyError> {
     let value = value.to_json();
     match key {
         PROBE => hoist_keys::probes(&value).map(drop),
+        ROUTE => {
+            hoist_keys::routes(&value)?;
+            let mut secrets = hoist_keys::route_secrets(&value).into_iter();
+            let Some(unknown) = secrets.find(|name| tree.at(["secrets", name]).is_none()) else { return Ok(()) };
+            Err(KeyError { path: vec![ROUTE.to_owned()], message: format!("the secret {unknown:?} is not defined") })
+        }
         SEND => hoist_keys::send(&value).map(drop),
         UPDATE => {
             let image = service.get("image").filter(|_| service.get("build").is_none());
             hoist_keys::follow(&value, image.and_then(Node::as_str)).map(drop)
         }
         SCALE => {
-            hoist_keys::autoscale(&value)?;
+            hoist_keys::scaling(&value)?;
             let mode = service.at(["deploy", "mode"]).and_then(Node::as_str).unwrap_or("replicated");
             if mode == "replicated" && service.get("container_name").is_none() {
                 return Ok(());
@@ -111,6 +117,8 @@ mod tests {
             "x-hoist-update: {}",
             "x-hoist-scale: {max: 8, cpu: 70}",
             "x-hoist-send: false",
+            "x-hoist-scale: {idle: 15m}",
+            "x-hoist-route: [a.example, {host: b.example, path: /api, port: 9000, protocol: h2c, tls: local}]",
             "x-other: 1",
         ] {
             assert_eq!(diagnostics(line), "", "{line}");
@@ -128,7 +136,11 @@ mod tests {
             ("x-hoist-probe: {live: {tcp: 80, interval: 0s}}", "at least 10ms"),
             ("x-hoist-probe: 80", "expected a mapping"),
             ("x-hoist-scale: {min: 3, max: 2, cpu: 70}", "2 is less than min"),
-            ("x-hoist-scale: {max: 2, requests: 20}", "not supported"),
+            ("x-hoist-scale: {max: 2}", "max with cpu or requests"),
+            ("x-hoist-route: https://a.example", "without a scheme"),
+            ("x-hoist-route: [{host: a, allow: [10.0.0.0/33]}]", "expected a network"),
+            ("x-hoist-route: {host: a, allow: []}", "the list is empty"),
+            ("x-hoist-route: {host: a, tls: {secret: none}}", "is not defined"),
             ("x-hoist-update: {tags: newest}", "expected versions"),
             ("x-hoist-update: {cron: daily at four}", "x-hoist-update.cron"),
             ("x-hoist-update: {undo_data: true}", "not supported"),

@@ -11,10 +11,15 @@ use serde_json::{Map, Value};
 
 use crate::diagnostic::nearest;
 
+mod route;
+
+pub use route::{route_secrets, routes};
+
 pub const AS_ME: &str = "x-hoist-as-me";
 pub const CONTEXT: &str = "x-hoist-context";
 pub const JOB: &str = "x-hoist-job";
 pub const PROBE: &str = "x-hoist-probe";
+pub const ROUTE: &str = "x-hoist-route";
 pub const SCALE: &str = "x-hoist-scale";
 pub const SEND: &str = "x-hoist-send";
 pub const UPDATE: &str = "x-hoist-update";
@@ -81,6 +86,23 @@ impl<'a> Settings<'a> {
     fn duration(&self, key: &str) -> Result<Option<Duration>, KeyError> {
         self.read(key, "a duration such as 30s or 3d", compose_duration)
     }
+
+    fn flag(&self, key: &str) -> Result<bool, KeyError> {
+        Ok(self.read(key, "true or false", parse_bool)?.unwrap_or(false))
+    }
+
+    /// Reads a list of scalars, or a single one.
+    fn list<T>(&self, key: &str, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, KeyError> {
+        let read = |value: &Value| {
+            let parsed = scalar_text(value).and_then(|text| parse(&text));
+            parsed.ok_or_else(|| self.error_at(key, format!("invalid value {value}: expected {expected}")))
+        };
+        self.entries.get(key).into_iter().flat_map(one_or_many).map(read).collect()
+    }
+}
+
+fn one_or_many(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
 fn scalar_text(value: &Value) -> Option<String> {
@@ -166,24 +188,43 @@ fn port_and_rest(text: &str) -> Option<(u16, &str)> {
     port(number).zip(rest.chars().all(|c| c.is_ascii_graphic() && !"\"<>#`".contains(c)).then_some(rest))
 }
 
+/// The settings of `x-hoist-scale`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Scaling {
+    pub policy: Option<AutoscalePolicy>,
+    pub idle: Option<Duration>,
+}
+
+impl Scaling {
+    /// Returns whether the service needs a route for these settings.
+    pub fn counts_requests(&self) -> bool {
+        self.idle.is_some() || self.policy.is_some_and(|policy| policy.requests.is_some())
+    }
+}
+
 /// Reads `x-hoist-scale`.
 ///
 /// # Errors
 /// Returns the first mistake.
-pub fn autoscale(value: &Value) -> Result<AutoscalePolicy, KeyError> {
-    let settings = Settings::new(value, &[SCALE], &["min", "max", "cpu", "requests"])?;
-    if settings.entries.contains_key("requests") {
-        return Err(settings.error_at("requests", "scaling by requests is not supported; use cpu"));
+pub fn scaling(value: &Value) -> Result<Scaling, KeyError> {
+    let settings = Settings::new(value, &[SCALE], &["min", "max", "cpu", "requests", "idle"])?;
+    let at_least_a_second = |text: &str| compose_duration(text).filter(|idle| idle.as_secs() > 0);
+    let idle = settings.read("idle", "a duration of at least 1s, such as 15m", at_least_a_second)?;
+    if idle.is_some() && settings.entries.len() == 1 {
+        return Ok(Scaling { policy: None, idle });
     }
-    let min = settings.count("min", MAX_AUTOSCALED_REPLICAS)?.unwrap_or(1);
-    let (Some(max), Some(cpu)) = (settings.count("max", MAX_AUTOSCALED_REPLICAS)?, settings.count("cpu", 10_000)?)
-    else {
-        return Err(settings.error("max and cpu are required, as in {min: 1, max: 8, cpu: 70}"));
+    // A service that sleeps has no replicas then, and at least one otherwise.
+    let least = u32::from(idle.is_none());
+    let bounded = |text: &str| text.parse().ok().filter(|count| (least..=MAX_AUTOSCALED_REPLICAS).contains(count));
+    let min = settings.read("min", "at least 1, or 0 together with idle", bounded)?.unwrap_or(1).max(1);
+    let (cpu, requests) = (settings.count("cpu", 10_000)?, settings.count("requests", 1_000_000)?);
+    let Some(max) = settings.count("max", MAX_AUTOSCALED_REPLICAS)?.filter(|_| cpu.or(requests).is_some()) else {
+        return Err(settings.error("expected idle, or max with cpu or requests, as in {min: 1, max: 8, cpu: 70}"));
     };
     if max < min {
         return Err(settings.error_at("max", format!("{max} is less than min, {min}")));
     }
-    Ok(AutoscalePolicy { min, max, cpu })
+    Ok(Scaling { policy: Some(AutoscalePolicy { min, max, cpu, requests }), idle })
 }
 
 /// Reads `x-hoist-update` of a service. `image` is `None` if the service builds its image.

@@ -144,7 +144,10 @@ impl Project {
         hashed.depends_on.clear();
         hashed.profiles.clear();
         hashed.develop = None;
-        hashed.extensions.0.retain(|key, _| ![hoist_keys::SCALE, hoist_keys::UPDATE].contains(&key.as_str()));
+        hashed
+            .extensions
+            .0
+            .retain(|key, _| ![hoist_keys::ROUTE, hoist_keys::SCALE, hoist_keys::UPDATE].contains(&key.as_str()));
         if let Some(deploy) = &mut hashed.deploy {
             deploy.replicas = None;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{MountKind, Project, Service};
+use super::{MountKind, Project, Service, hoist_keys};
 
 /// The services that are included with the chosen ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,10 +83,13 @@ impl Project {
             .filter_map(|mount| mount.source.as_ref())
             .collect();
         let building = || services().filter_map(|service| service.build.as_ref());
+        let routes = services().filter_map(|service| service.extensions.get(hoist_keys::ROUTE));
+        let of_routes: Vec<String> = routes.flat_map(hoist_keys::route_secrets).collect();
         let secrets: BTreeSet<&String> = services()
             .flat_map(|service| &service.secrets)
             .chain(building().flat_map(|build| &build.secrets))
             .map(|file| &file.source)
+            .chain(&of_routes)
             .collect();
         let configs: BTreeSet<&String> =
             services().flat_map(|service| &service.configs).map(|file| &file.source).collect();

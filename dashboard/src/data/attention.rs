@@ -164,6 +164,13 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
             });
         }
     }
+    for route in control.routes() {
+        let not_served = route.proxy_error.map(|why| ("not served", why));
+        if let Some((state, why)) = not_served.or(route.certificate_error.map(|why| ("certificate", why))) {
+            let (name, path, state) = (route.host + &route.path, "/routes".into(), state.into());
+            problems.push(AttentionItem { tone: StatusTone::Bad, name, path, state, why, ..AttentionItem::default() });
+        }
+    }
     for (service, tasks) in services {
         if let Some((state, why)) = services::failed_update(service) {
             problems.push(AttentionItem {

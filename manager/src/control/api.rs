@@ -8,7 +8,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::ImageSource;
-use crate::ProgressBroadcaster;
+use crate::{ProgressBroadcaster, routes::RouteHub};
 
 /// The progress of a request, line by line; the last line is [`ProjectEvent::Done`] or [`ProjectEvent::Error`].
 pub type EventStream = ReceiverStream<ProjectEvent>;
@@ -25,6 +25,7 @@ pub struct ControlApi {
 pub(crate) struct ControlApiInner {
     pub(crate) store: Store,
     pub(crate) progress: ProgressBroadcaster,
+    pub(crate) routes: RouteHub,
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
@@ -48,7 +49,15 @@ impl ControlApi {
         images: Arc<dyn ImageSource>,
         cancel: CancellationToken,
     ) -> Self {
-        let inner = ControlApiInner { store, progress, node, images, requests: TaskTracker::new(), cancel };
+        let inner = ControlApiInner {
+            store,
+            progress,
+            routes: RouteHub::default(),
+            node,
+            images,
+            requests: TaskTracker::new(),
+            cancel,
+        };
         Self { inner: Arc::new(inner) }
     }
 

@@ -1,6 +1,6 @@
 //! The changes that services undergo without a request: a newer image, and another number of replicas.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::ServiceId,
@@ -62,13 +62,29 @@ impl ControlApi {
     pub async fn autoscale(&self, id: &ServiceId, replicas: u32) -> Result<(), ControlError> {
         let update = self.inner.store.update(|tx| {
             let Some(there) = tx.services().get(id) else { return Ok(()) };
-            let (Some(policy), ServiceMode::Replicated { .. }) = (there.spec.autoscale, there.spec.mode) else {
+            let (Some(policy), ServiceMode::Replicated { replicas: 1.. }) = (there.spec.autoscale, there.spec.mode)
+            else {
                 return Ok(());
             };
             let mut service = (**there).clone();
             service.spec.mode = ServiceMode::Replicated { replicas: replicas.min(policy.max).max(policy.min) };
             limits::check_tasks(tx, [&service.spec].into_iter())?;
             Ok(tx.put(service)?)
+        });
+        update.await
+    }
+
+    /// Scales a service that may sleep to zero, or back.
+    #[hoist_toolbox::boxed]
+    pub async fn set_asleep(&self, id: &ServiceId, is_asleep: bool) -> Result<(), ControlError> {
+        let update = self.inner.store.update(|tx| {
+            let is_due =
+                |there: &&Arc<Service>| there.spec.sleep_after.is_some() && there.spec.is_asleep() != is_asleep;
+            let Some(there) = tx.services().get(id).filter(is_due) else { return Ok(()) };
+            let in_file = there.spec.compose.as_ref().and_then(|origin| origin.replicas_in_file);
+            let awake = there.spec.autoscale.map(|policy| policy.min).or(in_file).unwrap_or(1).max(1);
+            let replicas = if is_asleep { 0 } else { awake };
+            Ok(tx.modify::<Service>(id, |service| service.spec.mode = ServiceMode::Replicated { replicas })?)
         });
         update.await
     }

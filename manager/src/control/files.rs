@@ -5,12 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use hoist_proto::{
     id::{ConfigId, SecretId, ServiceId},
     label::PROJECT,
-    spec::{Config, DriverChoice, FileContent, RecordMeta, Secret, Service},
+    spec::{Config, DriverChoice, FileContent, RecordMeta, Route, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
 
 use super::{ControlApi, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED_LABEL;
+use crate::routes;
 
 /// Maximum length of a secret's or config's name, in bytes.
 const MAX_NAME_BYTES: usize = 64;
@@ -210,6 +211,9 @@ impl ControlApi {
                             file.content = FileContent::Stored(new_id.to_string());
                         }
                     }
+                    let of_routes = spec.routes.iter_mut().flat_map(Route::secrets_mut);
+                    of_routes.filter(|id| **id == old_id).for_each(|id| *id = new_id.to_string());
+                    routes::check(tx, &[&spec], &[]).map_err(ControlError::Refused)?;
                     let changed = services::changed(tx, &service, spec, RegistryAuthFrom::Spec)?;
                     tx.put(changed)?;
                 }
@@ -251,13 +255,9 @@ impl ControlApi {
 
 /// Returns whether a service uses this secret or config.
 fn uses(service: &Service, id: &str) -> bool {
-    service
-        .spec
-        .task
-        .container
-        .files
-        .iter()
-        .any(|file| matches!(&file.content, FileContent::Stored(used) if used == id))
+    let mut files = service.spec.task.container.files.iter();
+    files.any(|file| matches!(&file.content, FileContent::Stored(used) if used == id))
+        || service.spec.route_secrets().any(|used| used == id)
 }
 
 fn check_size<T: StoredFile>(data: &[u8]) -> Result<(), ControlError> {

@@ -20,6 +20,7 @@ mod notifications;
 mod operations;
 pub(crate) mod plan;
 mod query;
+mod routes;
 mod services;
 mod volumes;
 mod watch;
@@ -38,3 +39,5 @@ pub use crate::{
     images::{ImageSource, NoImages, RequiredImage},
     jobs::MAX_TASKS_PER_JOB,
 };
+
+pub use crate::routes::RouteSnapshot;

@@ -22,6 +22,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::ControlError;
+use crate::routes;
 
 pub(crate) use revision::plan as plan_rollback;
 
@@ -57,6 +58,8 @@ pub(crate) struct PlanningFacts {
     pub(crate) node: Option<NodeId>,
     /// Ids of the images on that node, by the name that services use.
     pub(crate) images: BTreeMap<String, String>,
+    /// The TCP ports that the images of routed services expose, by the same names.
+    pub(crate) exposed_ports: BTreeMap<String, Vec<u16>>,
     /// The node that received the request; `own_paths` are the paths that exist only on its disks.
     pub(crate) asked: Option<NodeId>,
     pub(crate) own_paths: Vec<String>,
@@ -120,6 +123,7 @@ pub(crate) fn plan(
     service::plan(&mut planner, &networks, &volumes, &files)?;
     orphans(&mut planner);
     files::unused(&mut planner);
+    planner.planned.writes.check_routes(tables)?;
     Ok(planner.planned)
 }
 
@@ -184,6 +188,11 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
 }
 
 impl PlanWrites {
+    fn check_routes(&self, tables: &Tables) -> Result<(), ControlError> {
+        let specs: Vec<_> = self.services.iter().map(|service| &service.spec).collect();
+        routes::check(tables, &specs, &self.secrets).map_err(ControlError::Conflict)
+    }
+
     /// Applies all of the plan's writes.
     pub(crate) fn write(self, tx: &mut Tx<'_>) -> Result<(), StoreError> {
         for network in &self.remove_networks {

@@ -21,6 +21,7 @@ use crate::{
     hash::spec_hash,
     networks::mesh,
     placement::{AffinityResolver, rebalance},
+    routes,
     tasks::displayed,
 };
 
@@ -92,6 +93,7 @@ impl ControlApi {
             .store
             .update(|tx| {
                 resolve::resolve(tx, &mut spec)?;
+                routes::prepare(tx, &mut spec).map_err(ControlError::Refused)?;
                 limits::check_tasks(tx, std::iter::once(&spec))?;
                 mesh::check(tx, &id, &spec).map_err(ControlError::Refused)?;
                 let service = Service {
@@ -239,6 +241,7 @@ pub(crate) fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<Service
 }
 
 fn put(tx: &mut Tx<'_>, service: Service) -> Result<(), ControlError> {
+    routes::check(tx, &[&service.spec], &[]).map_err(ControlError::Conflict)?;
     let name = service.spec.name.clone();
     tx.put(service).map_err(|error| match error {
         StoreError::NameTaken { kind: RecordKind::Service, .. } => {
@@ -263,6 +266,7 @@ pub(super) fn changed(
     // Keep the settings that the Engine API has no field for.
     spec.compose.clone_from(&there.spec.compose);
     spec.depends_on.clone_from(&there.spec.depends_on);
+    routes::prepare(tx, &mut spec).map_err(ControlError::Refused)?;
     // The compose file's digest no longer describes the service.
     let own = spec_hash(&ServiceSpec { compose: None, ..spec.clone() });
     if let Some(origin) = &mut spec.compose

@@ -189,6 +189,7 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
         | AnyRecord::Queue(_)
         | AnyRecord::Revision(_)
         | AnyRecord::Automation(_)
+        | AnyRecord::Certificate(_)
         | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }

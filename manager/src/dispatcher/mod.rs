@@ -34,8 +34,9 @@ use hoist_proto::{
         FindImageResponse, FindNetworkRequest, FindNetworkResponse, FindVolumeRequest, FindVolumeResponse,
         HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest,
         ListInUseResponse, ProgressReport, ProgressSummary, ReportBlobsRequest, ReportBlobsResponse,
-        ReportInventoryRequest, ReportInventoryResponse, SessionMessage, SessionRequest, UpdateTaskStatusRequest,
-        UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse,
+        ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest, ReportProxyResponse, RoutesMessage,
+        SessionMessage, SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
+        WaitForWithdrawalResponse, WatchRoutesRequest,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -47,7 +48,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     ProgressBroadcaster, ProgressEvent, caller, device_use::DeviceUsageTracker, leader::Leadership,
-    placement::inventory, tasks::node_name,
+    placement::inventory, routes::RouteHub, tasks::node_name,
 };
 use registration::NodeRegistration;
 use session::AgentSession;
@@ -76,6 +77,7 @@ pub struct Dispatcher {
 pub(crate) struct DispatcherInner {
     pub(crate) store: Store,
     progress: ProgressBroadcaster,
+    routes: RouteHub,
     uses: DeviceUsageTracker,
     blobs: Mutex<blobs::BlobLocations>,
     sessions: Mutex<BTreeMap<SessionId, AgentSession>>,
@@ -102,6 +104,7 @@ impl Dispatcher {
     pub(crate) fn new(
         store: Store,
         progress: ProgressBroadcaster,
+        routes: RouteHub,
         leadership: Leadership,
         callers: CallerPolicy,
     ) -> Self {
@@ -111,6 +114,7 @@ impl Dispatcher {
             inner: Arc::new(DispatcherInner {
                 store,
                 progress,
+                routes,
                 uses: DeviceUsageTracker::default(),
                 blobs: Mutex::default(),
                 sessions,
@@ -181,7 +185,8 @@ impl Dispatcher {
 
     /// Notifies the streams of commits; runs until cancelled.
     pub(crate) async fn route(&self, cancel: CancellationToken) {
-        self.inner.router.run(self.inner.store.clone(), cancel).await;
+        let DispatcherInner { store, router, routes, .. } = &*self.inner;
+        tokio::join!(router.run(store.clone(), cancel.clone()), routes.run(store, cancel));
     }
 
     /// Returns the gRPC service, for use on any transport.
@@ -214,6 +219,7 @@ impl Dispatcher {
 impl dispatcher_server::Dispatcher for Dispatcher {
     type SessionStream = GrpcMessageStream<SessionMessage>;
     type AssignmentsStream = GrpcMessageStream<AssignmentsMessage>;
+    type WatchRoutesStream = GrpcMessageStream<RoutesMessage>;
 
     async fn session(&self, request: Request<SessionRequest>) -> GrpcResult<Self::SessionStream> {
         let leads = self.inner.leadership.require()?;
@@ -302,6 +308,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         self.session_of(&request, &request.get_ref().session_id)?;
         let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
         withdrawal::wait(&self.inner.store, &self.inner.router, &task).await;
+        if let Some(timeout) = self.inner.store.view(|tables| tables.tasks().get(&task)?.spec.request_drain_timeout()) {
+            self.inner.routes.drain(&self.inner.store, &task, timeout).await;
+        }
         // If this manager has lost its leadership meanwhile, the agent has to ask the next leader.
         self.inner.leadership.require()?;
         Ok(Response::new(WaitForWithdrawalResponse {}))
@@ -368,6 +377,24 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         self.blobs().report(&node, request.into_inner());
         self.inner.store.view(|tables| self.blobs().retain(|node| tables.nodes().get(node).is_some()));
         Ok(Response::new(ReportBlobsResponse {}))
+    }
+
+    async fn watch_routes(&self, request: Request<WatchRoutesRequest>) -> GrpcResult<Self::WatchRoutesStream> {
+        let leads = self.inner.leadership.require()?;
+        self.session_of(&request, &request.get_ref().session_id)?;
+        let snapshots = tokio_stream::wrappers::WatchStream::new(self.inner.routes.snapshots());
+        let messages = snapshots.filter_map(|snapshot| {
+            std::future::ready(snapshot.map(|now| Ok(RoutesMessage { table: json(&now.table) })))
+        });
+        Ok(Response::new(Box::pin(messages.take_until(leads.cancelled_owned()))))
+    }
+
+    async fn report_proxy(&self, request: Request<ReportProxyRequest>) -> GrpcResult<ReportProxyResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        let report =
+            json::from_slice(&request.get_ref().report).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.inner.routes.report(node, report);
+        Ok(Response::new(ReportProxyResponse {}))
     }
 
     async fn report_inventory(&self, request: Request<ReportInventoryRequest>) -> GrpcResult<ReportInventoryResponse> {

@@ -34,14 +34,12 @@ pub(crate) fn network(tables: &Tables) -> Option<&std::sync::Arc<ClusterNetwork>
 /// Whether a service need not wait for the mesh: it publishes no ports, and the mesh's network is created by hand,
 /// perhaps never.
 pub(crate) fn is_left_out(tables: &Tables, spec: Option<&ServiceSpec>) -> bool {
-    tables.cluster().is_some_and(|cluster| cluster.mesh_by_hand) && spec.is_none_or(|spec| wanted(spec).is_empty())
+    tables.cluster().is_some_and(|cluster| cluster.mesh_by_hand) && spec.is_none_or(|spec| !needs_mesh(spec))
 }
 
 /// Whether a service publishes ports in a cluster whose mesh network was removed by hand.
 pub(crate) fn is_missed_by(tables: &Tables, spec: &ServiceSpec) -> bool {
-    tables.cluster().is_some_and(|cluster| cluster.mesh_by_hand)
-        && network(tables).is_none()
-        && !wanted(spec).is_empty()
+    tables.cluster().is_some_and(|cluster| cluster.mesh_by_hand) && network(tables).is_none() && needs_mesh(spec)
 }
 
 /// Creates the mesh's network in a cluster that has none.
@@ -80,6 +78,14 @@ pub(crate) fn clear_node_addresses(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         tx.modify::<Node>(&id, |node| (node.mesh_address, node.mesh_address6) = (None, None))?;
     }
     Ok(())
+}
+
+/// Whether a service publishes ports on every node, or has routes: the proxies reach its tasks through the mesh.
+fn needs_mesh(spec: &ServiceSpec) -> bool {
+    let is_routed = spec.task.route_port.is_some()
+        && spec.task.container.network_mode == NetworkMode::Networks
+        && spec.lifecycle != ServiceLifecycle::Removed;
+    is_routed || !wanted(spec).is_empty()
 }
 
 /// Returns the ports that a definition publishes on every node; the published port is `None` if it is unspecified.
@@ -147,7 +153,7 @@ pub(crate) fn check(tables: &Tables, id: &ServiceId, spec: &ServiceSpec) -> Resu
 pub(crate) fn ports(tables: &Tables, service: &Service) -> Option<MeshPorts> {
     let wanted = wanted(&service.spec);
     let network = network(tables)?;
-    if wanted.is_empty() || !is_cluster(tables) {
+    if !needs_mesh(&service.spec) || !is_cluster(tables) {
         return None;
     }
     let mut taken = taken(tables, &service.id);

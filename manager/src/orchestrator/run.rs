@@ -393,7 +393,8 @@ fn is_file_used(tables: &Tables, id: &str) -> bool {
     let has = |spec: &TaskSpec| {
         spec.container.files.iter().any(|file| matches!(&file.content, FileContent::Stored(used) if used == id))
     };
-    let services = || tables.services().iter().map(|service| (&service.spec.task, service.previous.as_deref()));
-    services().any(|(now, before)| has(now) || before.is_some_and(|before| has(&before.task)))
+    let mut specs =
+        tables.services().iter().flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));
+    specs.any(|spec| has(&spec.task) || spec.route_secrets().any(|used| used == id))
         || tables.tasks().iter().any(|task| has(&task.spec))
 }

@@ -4,11 +4,12 @@ use std::{fmt, hash::Hash, sync::Arc};
 
 use hoist_proto::{
     id::{
-        AttachmentId, ClusterId, ConfigId, JobId, NetworkId, NodeId, RevisionId, SecretId, ServiceId, TaskId, VolumeId,
+        AttachmentId, CertificateId, ClusterId, ConfigId, JobId, NetworkId, NodeId, RevisionId, SecretId, ServiceId,
+        TaskId, VolumeId,
     },
     spec::{
-        Attachment, Automation, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue, RecordMeta, Revision,
-        Secret, Service, Task,
+        Attachment, Automation, Certificate, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue,
+        RecordMeta, Revision, Secret, Service, Task,
     },
 };
 use serde::{
@@ -35,6 +36,7 @@ pub enum RecordKind {
     Attachment,
     Revision,
     Automation,
+    Certificate,
 }
 
 impl fmt::Display for RecordKind {
@@ -53,6 +55,7 @@ impl fmt::Display for RecordKind {
             Self::Attachment => "attachment",
             Self::Revision => "revision",
             Self::Automation => "automation",
+            Self::Certificate => "certificate",
         })
     }
 }
@@ -202,4 +205,5 @@ records! {
         |this| vec![(RecordIndex::Network, this.network.as_str()), (RecordIndex::Node, this.node.as_str())]),
     Revision(Revision, RevisionId, revisions, unique: false, |this| vec![(RecordIndex::Project, this.project.as_str())]),
     Automation(Automation, ClusterId, automations, unique: false, |_this| Vec::new()),
+    Certificate(Certificate, CertificateId, certificates, unique: true, |this| vec![(RecordIndex::Name, this.host.as_str())]),
 }

@@ -9,8 +9,8 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     protocol::Protocol,
     spec::{
-        Attachment, Automation, Cluster, ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, Queue, Revision,
-        Secret, Service, Task, TaskSpec,
+        Attachment, Automation, Certificate, Cluster, ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, Queue,
+        Revision, Secret, Service, Task, TaskSpec,
     },
 };
 
@@ -108,6 +108,7 @@ pub struct Tables {
     pub(crate) attachments: Table<Attachment>,
     pub(crate) revisions: Table<Revision>,
     pub(crate) automations: Table<Automation>,
+    pub(crate) certificates: Table<Certificate>,
     /// The definition of each service's newest task: the next task most likely has the same one.
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
@@ -169,6 +170,10 @@ macro_rules! with_kind {
             }
             $crate::RecordKind::Automation => {
                 type $type = hoist_proto::spec::Automation;
+                $body
+            }
+            $crate::RecordKind::Certificate => {
+                type $type = hoist_proto::spec::Certificate;
                 $body
             }
         }
@@ -233,6 +238,10 @@ impl Tables {
         revisions
     }
 
+    pub fn certificates(&self) -> &Table<Certificate> {
+        &self.certificates
+    }
+
     /// Returns the record of notifications and followed images, which exists once one of them was used.
     pub fn automation(&self) -> Option<&Arc<Automation>> {
         self.automations.iter().next()
@@ -273,7 +282,8 @@ impl Tables {
         let attachments = self.attachments.iter().cloned().map(AnyRecord::Attachment);
         let revisions = self.revisions.iter().cloned().map(AnyRecord::Revision);
         let automations = self.automations.iter().cloned().map(AnyRecord::Automation);
-        let rest = jobs.chain(queues).chain(attachments).chain(revisions).chain(automations);
+        let certificates = self.certificates.iter().cloned().map(AnyRecord::Certificate);
+        let rest = jobs.chain(queues).chain(attachments).chain(revisions).chain(automations).chain(certificates);
         clusters
             .chain(nodes)
             .chain(services)

@@ -4,6 +4,7 @@
 //! compose service to it, and an agent passes it to the engine unchanged.
 
 mod batch;
+mod certificate;
 mod cluster;
 mod constraint;
 mod container;
@@ -20,7 +21,10 @@ mod queue_rules;
 mod release;
 mod report;
 mod resources;
+mod route;
+mod route_table;
 mod run_as;
+mod secret_text;
 mod service;
 mod task;
 mod ulimit;
@@ -28,6 +32,7 @@ mod usage;
 mod volume;
 
 pub use batch::*;
+pub use certificate::*;
 pub use cluster::*;
 pub use constraint::{Constraint, InvalidConstraint, NodeAttribute};
 pub use container::*;
@@ -44,7 +49,10 @@ pub use queue_rules::*;
 pub use release::*;
 pub use report::{DeviceReport, RunReport};
 pub use resources::*;
+pub use route::*;
+pub use route_table::*;
 pub use run_as::RunAs;
+pub use secret_text::SecretText;
 pub use service::*;
 pub use task::*;
 pub use ulimit::{BadUlimit, Ulimit};

@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{RecordMeta, SeenImage};
+use super::{AcmeSettings, RecordMeta, SecretText, SeenImage};
 use crate::id::ClusterId;
 
 /// What the leader's automatic tasks remember, so that the next leader neither repeats nor forgets anything.
@@ -25,6 +25,14 @@ pub struct Automation {
     pub outbox: Vec<OutgoingMessage>,
     /// The images that followed tags refer to, by the name of the service.
     pub images: BTreeMap<String, Vec<SeenImage>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme: Option<AcmeSettings>,
+    /// The credentials of the account at the ACME authority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acme_account: Option<SecretText>,
+    /// The certificate and the key of the authority for `tls: local`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_authority: Option<SecretText>,
 }
 
 impl Automation {
@@ -37,6 +45,9 @@ impl Automation {
             announced: BTreeSet::new(),
             outbox: Vec::new(),
             images: BTreeMap::new(),
+            acme: None,
+            acme_account: None,
+            local_authority: None,
         }
     }
 }

@@ -50,3 +50,11 @@ impl fmt::Display for Probe {
         }
     }
 }
+
+impl Probe {
+    /// Returns the startup probe of a routed container without one of its own: it has five minutes to open its port.
+    pub fn until_listening(port: u16) -> Self {
+        let (interval, timeout) = (Duration::from_secs(5), Duration::from_secs(2));
+        Self { port, method: ProbeMethod::Tcp, interval, timeout, retries: 60, start_period: Duration::ZERO }
+    }
+}

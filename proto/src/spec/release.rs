@@ -150,7 +150,10 @@ pub struct AutoscalePolicy {
     pub min: u32,
     pub max: u32,
     /// The desired mean load, in percent of a replica's reserved CPUs, or else of its limit, or else of one CPU.
-    pub cpu: u32,
+    pub cpu: Option<u32>,
+    /// The desired number of open requests for each replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<u32>,
 }
 
 #[cfg(test)]

@@ -64,6 +64,19 @@ pub struct ServiceSpec {
     pub follow: Option<Box<super::FollowPolicy>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscale: Option<super::AutoscalePolicy>,
+    /// The routes of `x-hoist-route`; labels may add others.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<super::Route>,
+    /// The service is scaled to zero after this long without a request, and back by the next one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sleep_after: Option<Duration>,
+}
+
+impl ServiceSpec {
+    /// Returns whether the service has no tasks until a request arrives.
+    pub fn is_asleep(&self) -> bool {
+        self.sleep_after.is_some() && self.mode == ServiceMode::Replicated { replicas: 0 }
+    }
 }
 
 /// The compose file that a service comes from.
@@ -419,7 +432,7 @@ pub enum UpdateState {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid label {key}={value:?}: expected {expected}")]
 pub struct InvalidLabel {
-    key: &'static str,
-    value: String,
-    expected: &'static str,
+    pub(super) key: &'static str,
+    pub(super) value: String,
+    pub(super) expected: &'static str,
 }

@@ -1,6 +1,6 @@
 //! A task: one instance of a service. It belongs to at most one node, and never moves.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_toolbox::json;
 use jiff::Timestamp;
@@ -128,6 +128,9 @@ pub struct TaskSpec {
     /// The images with the project's files that the container mounts, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub mount_images: BTreeMap<String, TaskImage>,
+    /// The port of the service's first route, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub route_port: Option<u16>,
     /// An unhealthy container is replaced as in Swarm, although the service comes from a compose file (`stack deploy`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace_unhealthy: bool,
@@ -417,5 +420,13 @@ impl std::fmt::Display for HealthState {
             Self::Healthy => "healthy",
             Self::Unhealthy => "unhealthy",
         })
+    }
+}
+
+impl TaskSpec {
+    /// Returns how long the proxies' requests to a task may take before it is stopped; `None` if it has no routes.
+    pub fn request_drain_timeout(&self) -> Option<Duration> {
+        const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(10);
+        self.route_port.map(|_| self.stop_timeout.or(self.container.stop_grace_period).unwrap_or(DEFAULT_GRACE_PERIOD))
     }
 }

@@ -6,6 +6,7 @@
 //! - [`NodeCredentials`] are a node's own key and certificate on disk; [`NodeLink`] makes connections with them, and accepts
 //!   new ones while it runs.
 //! - [`NodeListener`] is a node's only port: it identifies the caller before it reads any request.
+//! - [`site`] has the certificates of routed hosts, which have nothing to do with those of the nodes.
 //! - [`grpc`] starts servers and channels on a [`PeerConnection`]; [`pipe`] connects the two within one process.
 //!
 //! This crate does not decide who may join or what a role may do: the manager does.
@@ -23,6 +24,7 @@ mod listener;
 mod lock;
 mod pipe;
 mod request;
+pub mod site;
 mod tls;
 mod token;
 

@@ -154,6 +154,22 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        type WatchRoutesStream = tokio_stream::Empty<Result<wire::RoutesMessage, Status>>;
+
+        async fn watch_routes(
+            &self,
+            _: Request<wire::WatchRoutesRequest>,
+        ) -> Result<Response<Self::WatchRoutesStream>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
+        async fn report_proxy(
+            &self,
+            _: Request<wire::ReportProxyRequest>,
+        ) -> Result<Response<wire::ReportProxyResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn find_image(
             &self,
             _: Request<wire::FindImageRequest>,

@@ -15,10 +15,13 @@ fn lab_with_mpi_program(compiler: &str) -> GpuLab {
 #[test]
 fn mpich_runs_under_srun_and_mpirun() {
     let lab = lab_with_mpi_program("mpicc.mpich");
-    // Debian's MPICH often hangs in `MPI_Finalize` with several tasks on each of several nodes, under any launcher.
-    for launcher in ["srun --mpi=pmi2", "srun", "mpirun.mpich"] {
-        let output = lab.sbatch("--nodes=2 --time=1", &format!("{launcher} ./sum")).ok();
-        assert_eq!(output, "2 tasks, 1 here, sum 1\n", "{launcher}");
+    // Debian's MPICH often hangs in `MPI_Finalize` over TCP, under any launcher, so that is only called on one node.
+    for launcher in ["srun --mpi=pmi2", "srun", "mpirun.mpich -disable-auto-cleanup"] {
+        assert_eq!(
+            lab.sbatch(FOUR_TASKS, &format!("SKIP_FINALIZE=1 {launcher} ./sum")).ok(),
+            SUM_OF_FOUR,
+            "{launcher}"
+        );
     }
     assert_eq!(lab.ann("srun --mpi=pmi2 --nodes=1 --ntasks=2 --time=1 ./sum").ok(), "2 tasks, 2 here, sum 1\n");
     assert_ne!(lab.sbatch(FOUR_TASKS, "srun --mpi=pmi2 ./sum abort").code, 0);

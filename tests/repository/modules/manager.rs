@@ -23,6 +23,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("tasks", &["marks", "networks"]),
         ("revisions", &["hash"]),
         ("placement", &["marks", "networks", "revisions", "tasks"]),
+        ("routes", &["protocol_version"]),
         ("jobs", &["placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
@@ -48,6 +49,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "progress",
                 "protocol_version",
                 "retry",
+                "routes",
                 "sweep",
                 "tasks",
             ],
@@ -65,6 +67,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "progress",
                 "protocol_version",
                 "revisions",
+                "routes",
                 "tasks",
             ],
         ),

@@ -1,4 +1,4 @@
-//! The requests of probes, which are made from a container's network namespace to its loopback address.
+//! The requests of probes, which are made from a container's network namespace to its own addresses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -54,13 +54,23 @@ struct HealthCheckResponse {
     status: i32,
 }
 
-/// Makes a probe's request in a network namespace, or in the daemon's own.
-pub(super) async fn send(probe: &Probe, namespace: Option<PathBuf>) -> Result<(), ProbeFailure> {
+/// Makes a probe's request in a network namespace, or in the daemon's own. `addresses` are tried after the loopback ones.
+pub(super) async fn send(
+    probe: &Probe,
+    namespace: Option<PathBuf>,
+    addresses: impl Future<Output = Vec<IpAddr>>,
+) -> Result<(), ProbeFailure> {
     let request = async {
-        let stream = match connect(namespace.clone(), Ipv4Addr::LOCALHOST.into(), probe.port).await {
-            Ok(stream) => stream,
-            Err(error) => connect(namespace, Ipv6Addr::LOCALHOST.into(), probe.port).await.map_err(|_| error)?,
-        };
+        let mut stream = connect(namespace.clone(), Ipv4Addr::LOCALHOST.into(), probe.port).await;
+        if stream.is_err() {
+            for address in [Ipv6Addr::LOCALHOST.into()].into_iter().chain(addresses.await) {
+                if let Ok(connected) = connect(namespace.clone(), address, probe.port).await {
+                    stream = Ok(connected);
+                    break;
+                }
+            }
+        }
+        let stream = stream?;
         let host = format!("localhost:{}", probe.port);
         match &probe.method {
             ProbeMethod::Tcp => Ok(()),

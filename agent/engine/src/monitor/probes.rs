@@ -1,5 +1,6 @@
 //! Runs a container's probes: `startup` first, then `ready` for its health and `live` for its restart.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +13,10 @@ use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::model::{ContainerStatus, HealthResult, HealthStatus};
 
-/// The interval before the first success, so that a program gets traffic soon after it has started.
-const STARTING_INTERVAL: Duration = Duration::from_millis(250);
+/// Returns the pause before the first success, so that a program gets traffic soon after it has started.
+fn starting_interval(probe: &Probe, began: Instant) -> Duration {
+    (began.elapsed() / 4).clamp(Duration::from_millis(10), Duration::from_millis(250)).min(probe.interval)
+}
 
 impl EngineInner {
     /// Starts the probes of a container that has just been started or recovered, if it has any.
@@ -68,7 +71,7 @@ impl Prober {
             if result.exit_code == 0 || began.elapsed() >= limit {
                 return result;
             }
-            tokio::time::sleep(probe.interval.min(STARTING_INTERVAL)).await;
+            tokio::time::sleep(starting_interval(probe, began)).await;
         }
     }
 
@@ -85,7 +88,7 @@ impl Prober {
             self.engine.note_health(&self.handle, &rules, result, began.elapsed()).await;
             let status = self.handle.cell().state.health.as_ref().map(|health| health.status);
             let is_starting = status == Some(HealthStatus::Starting) && began.elapsed() < probe.start_period;
-            tokio::time::sleep(if is_starting { probe.interval.min(STARTING_INTERVAL) } else { probe.interval }).await;
+            tokio::time::sleep(if is_starting { starting_interval(probe, began) } else { probe.interval }).await;
         }
     }
 
@@ -113,11 +116,16 @@ impl Prober {
         let namespace = (self.handle.record().spec.network_mode != NetworkMode::Host).then_some(namespace);
         let clock = &self.engine.options.clock;
         let start = clock.now();
-        let (exit_code, output) = match probe_request::send(probe, namespace).await {
+        let (exit_code, output) = match probe_request::send(probe, namespace, self.addresses()).await {
             Ok(()) => (0, String::new()),
             Err(error) => (1, format!("{probe}: {}", hoist_toolbox::chain(&error))),
         };
         HealthResult { start, end: clock.now(), exit_code, output }
+    }
+
+    async fn addresses(&self) -> Vec<IpAddr> {
+        let endpoints = self.engine.options.networks.endpoints_of(self.handle.id.as_str()).await;
+        endpoints.iter().filter_map(|endpoint| Some(endpoint.ipv4?.0.into())).collect()
     }
 
     async fn restart(&self, role: &str, result: &HealthResult) {

@@ -11,7 +11,7 @@ use crate::error::ResourceHolder;
 ///
 /// The port is also in use if a socket is bound to all addresses, of either family: a socket on `::` also receives
 /// IPv4.
-pub(crate) fn find(address: IpAddr, port: u16, protocol: Protocol) -> ResourceHolder {
+pub fn find(address: IpAddr, port: u16, protocol: Protocol) -> ResourceHolder {
     sockets(address, port, protocol).into_iter().find_map(owner).unwrap_or(ResourceHolder::Unknown)
 }
 

@@ -7,3 +7,5 @@ mod reservation;
 mod table;
 
 pub(crate) use table::{PortTarget, PublishedPortTable, has_ipv6};
+
+pub use holder::find as port_holder;

@@ -26,6 +26,7 @@ mod publish;
 mod pull;
 mod remote;
 mod revisions;
+mod routes;
 mod rows;
 mod run;
 mod sent_files;

@@ -16,7 +16,7 @@ use super::{
     bind_sources::{self, MissingBindSources},
     build, follow,
     project::{self, OrphanPolicy},
-    providers,
+    providers, routes,
     sent_files::FileShipment,
     watch,
 };
@@ -84,6 +84,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
     };
     missing.warn(context, &project);
     print_published_addresses(context, &project, &ended.ready).await;
+    routes::print_addresses(context, &project).await?;
     if in_background {
         return Ok(Exit::OK);
     }

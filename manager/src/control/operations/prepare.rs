@@ -97,7 +97,19 @@ impl ControlApi {
                 spec.task.registry_auth = request.credentials.get(image).cloned().map(RegistryAuth);
             }
         }
+        self.note_exposed_ports(&desired, &mut known).await;
         Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials })
+    }
+
+    /// Looks up the ports of the images whose routes name none.
+    async fn note_exposed_ports(&self, desired: &DesiredProject, known: &mut PlanningFacts) {
+        for service in desired.services.iter().filter(|service| service.spec.routes.iter().any(|route| route.port == 0))
+        {
+            let image = &service.spec.task.container.image;
+            if let Some(id) = known.images.get(image) {
+                known.exposed_ports.insert(image.clone(), self.inner.images.exposed_ports(id).await);
+            }
+        }
     }
 
     /// Returns where the images with the project's files are, by name.
@@ -194,6 +206,7 @@ impl ControlApi {
                 Err(error) => problems.push(format!("image {image}: {error}")),
             }
         }
+        self.note_exposed_ports(&prepared.desired, &mut prepared.known).await;
         if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
     }
 }

@@ -1,12 +1,12 @@
 //! Secrets and configs: records never change, so new content becomes a new record, and the services that use it are
 //! recreated with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
     id::{ConfigId, SecretId},
     label::PROJECT,
-    spec::{Config, FileContent, PlanAction, RecordMeta, ResourceKind, Secret},
+    spec::{Config, FileContent, FileMount, PlanAction, RecordMeta, ResourceKind, Secret, TaskSpec},
 };
 use hoist_toolbox::json::digest;
 
@@ -82,25 +82,18 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
 /// Plans the removal of the project's records that no service and no task uses any longer.
 pub(super) fn unused(planner: &mut ProjectPlanner<'_>) {
     let (tables, project) = (planner.tables, &planner.desired.project);
-    let mut used: Vec<String> = Vec::new();
-    let mut note = |files: &[hoist_proto::spec::FileMount]| {
-        for file in files {
-            if let FileContent::Stored(id) = &file.content {
-                used.push(id.clone());
-            }
-        }
+    let stored = |task: &TaskSpec| -> Vec<String> {
+        let id = |file: &FileMount| if let FileContent::Stored(id) = &file.content { Some(id.clone()) } else { None };
+        task.container.files.iter().filter_map(id).collect()
     };
     let rewritten = |id| planner.planned.writes.services.iter().any(|service| service.id == id);
     let kept = tables.services().iter().filter(|service| !rewritten(service.id.clone())).map(|service| &**service);
-    for service in kept.chain(&planner.planned.writes.services) {
-        // A rollback needs the secrets and configs of the previous definition.
-        for spec in service.previous.as_deref().into_iter().chain([&service.spec]) {
-            note(&spec.task.container.files);
-        }
-    }
-    revisions::restorable(tables, project).for_each(|spec| note(&spec.task.container.files));
-    for task in tables.tasks().iter() {
-        note(&task.spec.container.files);
+    // A rollback needs the secrets and configs of the previous definition.
+    let services = kept.chain(&planner.planned.writes.services);
+    let specs = services.flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));
+    let mut used: BTreeSet<String> = tables.tasks().iter().flat_map(|task| stored(&task.spec)).collect();
+    for spec in specs.chain(revisions::restorable(tables, project)) {
+        used.extend(stored(&spec.task).into_iter().chain(spec.route_secrets().cloned()));
     }
     let ours = |labels: &BTreeMap<String, String>| labels.get(PROJECT) == Some(project);
     let secrets =

@@ -18,8 +18,10 @@ use super::{ProjectPlanner, containers::ContainerSteps, sent_files};
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
-    protocol_version,
+    protocol_version, routes,
 };
+
+const DEFAULT_ROUTE_PORT: u16 = 80;
 
 /// Plans every service, dependencies first.
 pub(super) fn plan(
@@ -47,6 +49,7 @@ pub(super) fn plan(
         spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
         bind(planner, wanted, &mut spec, files, &hashes);
         sent_files::apply(planner, &wanted.key, &mut spec)?;
+        bind_routes(planner, &mut spec, files).map_err(ControlError::Refused)?;
         let steps = planner.planned.plan.steps.len();
         let service = one(planner, wanted, spec);
         let mine = &mut planner.planned.plan.steps[steps..];
@@ -156,6 +159,34 @@ fn bind(
         // The image was already pulled before planning; nodes that lack it fetch it once.
         spec.task.container.pull = PullPolicy::Missing;
     }
+}
+
+/// Gives the routes the ids of their secrets, and the image's port if the file names none.
+fn bind_routes(
+    planner: &ProjectPlanner<'_>,
+    spec: &mut ServiceSpec,
+    files: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let present = planner.tables.services().named(&spec.name).and_then(|there| there.spec.task.route_port);
+    for route in &mut spec.routes {
+        route.secrets_mut().for_each(|reference| *reference = files.get(reference).cloned().unwrap_or_default());
+        if route.port == 0 {
+            route.port = match planner.known.exposed_ports.get(&spec.task.container.image).map(Vec::as_slice) {
+                Some([only]) => *only,
+                // This manager need not have the image of a service that stays as it is.
+                None => present.unwrap_or(DEFAULT_ROUTE_PORT),
+                Some([]) => DEFAULT_ROUTE_PORT,
+                Some(several) if several.contains(&DEFAULT_ROUTE_PORT) => DEFAULT_ROUTE_PORT,
+                Some(_) => {
+                    let (name, host) = (&spec.name, &route.host);
+                    return Err(format!(
+                        "the image of service {name} exposes several ports; name one in its route, as in {host}:8000"
+                    ));
+                }
+            };
+        }
+    }
+    routes::prepare(planner.tables, spec)
 }
 
 /// Returns whether another service refers to this one's first container, whose name must then be known in advance.
@@ -273,6 +304,9 @@ fn recreate_cause(
         let settings = changed_settings(&now.container, &spec.task.container);
         let details = if settings.is_empty() { String::new() } else { format!(": {}", settings.join(", ")) };
         return Some(format!("the configuration changed{details}"));
+    }
+    if spec.task.route_port != now.route_port {
+        return Some("the port of its route changed".into());
     }
     if spec.task.networks != now.networks {
         return Some("a network changed".into());

@@ -160,6 +160,27 @@ pub struct ArrivingBlob {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportBlobsResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchRoutesRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoutesMessage {
+    /// A RouteTable, as JSON.
+    #[prost(bytes = "vec", tag = "1")]
+    pub table: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportProxyRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// A ProxyReport, as JSON.
+    #[prost(bytes = "vec", tag = "2")]
+    pub report: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportProxyResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProgressReport {
     #[prost(string, tag = "1")]
     pub session_id: ::prost::alloc::string::String,
@@ -923,6 +944,56 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ReportBlobs"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends the table of the node's proxy, and again whenever it changes.
+        pub async fn watch_routes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchRoutesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RoutesMessage>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/WatchRoutes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "WatchRoutes"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Reports the state of the node's proxy.
+        pub async fn report_proxy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportProxyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportProxyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/ReportProxy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ReportProxy"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Reports that the node's volumes or routes have changed.
         pub async fn report_inventory(
             &mut self,
@@ -1122,6 +1193,28 @@ pub mod dispatcher_server {
             request: tonic::Request<super::ReportBlobsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportBlobsResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the WatchRoutes method.
+        type WatchRoutesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::RoutesMessage, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends the table of the node's proxy, and again whenever it changes.
+        async fn watch_routes(
+            &self,
+            request: tonic::Request<super::WatchRoutesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchRoutesStream>,
+            tonic::Status,
+        >;
+        /// Reports the state of the node's proxy.
+        async fn report_proxy(
+            &self,
+            request: tonic::Request<super::ReportProxyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportProxyResponse>,
             tonic::Status,
         >;
         /// Reports that the node's volumes or routes have changed.
@@ -1843,6 +1936,97 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportBlobsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/WatchRoutes" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchRoutesSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::ServerStreamingService<super::WatchRoutesRequest>
+                    for WatchRoutesSvc<T> {
+                        type Response = super::RoutesMessage;
+                        type ResponseStream = T::WatchRoutesStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchRoutesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::watch_routes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchRoutesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/ReportProxy" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportProxySvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::ReportProxyRequest>
+                    for ReportProxySvc<T> {
+                        type Response = super::ReportProxyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportProxyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::report_proxy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportProxySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,0 +1,59 @@
+//! Scales a service to zero when it has had no request for its `idle` time, and back when one arrives.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use hoist_proto::{
+    id::ServiceId,
+    spec::{Service, ServiceLifecycle},
+};
+use tokio::time::Instant;
+
+use crate::Leader;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The last sign of life of a service.
+struct Activity {
+    at: Instant,
+    /// The number of its requests so far, and the version of its record.
+    marks: (u64, u64),
+}
+
+fn may_sleep(service: &Service) -> bool {
+    service.spec.sleep_after.is_some() && service.spec.lifecycle == ServiceLifecycle::Running
+}
+
+pub(crate) async fn run(leader: &Leader) {
+    let (mut reports, mut activities) = (leader.control.proxy_reports(), HashMap::<ServiceId, Activity>::new());
+    loop {
+        leader.wait_for(may_sleep).await;
+        let services: Vec<(Arc<Service>, bool)> = leader.view(|tables| {
+            let serves = |service: &Service| tables.tasks_of(&service.id).any(|task| task.status.is_serving());
+            tables
+                .services()
+                .iter()
+                .filter(|service| may_sleep(service))
+                .map(|service| (service.clone(), serves(service)))
+                .collect()
+        });
+        activities.retain(|id, _| services.iter().any(|(service, _)| service.id == *id));
+        for (service, serves) in services {
+            let load = leader.control.service_load(&service.spec.name);
+            let now = Activity { at: Instant::now(), marks: (load.total, service.meta.version) };
+            // A service that is still starting is not idle.
+            let unchanged =
+                activities.remove(&service.id).filter(|last| last.marks == now.marks && load.open == 0 && serves);
+            let last = activities.entry(service.id.clone()).or_insert(unchanged.unwrap_or(now));
+            let is_asleep = match service.spec.is_asleep() {
+                true => load.open == 0,
+                false => service.spec.sleep_after.is_some_and(|idle| last.at.elapsed() >= idle),
+            };
+            if is_asleep != service.spec.is_asleep()
+                && let Err(error) = leader.control.set_asleep(&service.id, is_asleep).await
+            {
+                tracing::warn!(service = service.spec.name, %error, "cannot scale the service");
+            }
+        }
+        let _ = tokio::time::timeout(CHECK_INTERVAL, reports.changed()).await;
+    }
+}

@@ -1,0 +1,83 @@
+//! What the leader and the proxies of the nodes tell each other.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Route, SecretText};
+use crate::id::NodeId;
+
+/// Everything that a proxy serves.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteTable {
+    /// Rises with every change.
+    pub version: u64,
+    pub services: Vec<RoutedService>,
+    /// By host.
+    pub certificates: BTreeMap<String, ServedCertificate>,
+    /// The contents of the secrets of `basic_auth`, by id.
+    pub passwords: BTreeMap<String, SecretText>,
+    /// The answers to an ACME authority's HTTP challenges, by token.
+    pub challenges: BTreeMap<String, String>,
+}
+
+/// A service, or a container that has the label of a route.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoutedService {
+    pub name: String,
+    pub routes: Vec<Route>,
+    /// The tasks that are ready for requests.
+    pub backends: Vec<RouteBackend>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteBackend {
+    /// The id of the task or container.
+    pub id: String,
+    pub node: NodeId,
+    pub container: Option<String>,
+    /// `None` if the task is not on the routing mesh. Its own node then finds the address of its container.
+    pub address: Option<IpAddr>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServedCertificate {
+    /// The chain and the key.
+    pub pem: SecretText,
+    /// Whether requests over plain HTTP are redirected. Clients may not trust the local authority.
+    pub redirects: bool,
+}
+
+/// The state of a node's proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProxyReport {
+    /// The version of the table that it serves, or fails to serve.
+    pub version: u64,
+    pub error: Option<String>,
+    pub http_port: u16,
+    pub https_port: u16,
+    /// The tasks that have left the table and still have requests.
+    pub draining: BTreeSet<String>,
+    /// By the name of the service.
+    pub load: BTreeMap<String, ServiceLoad>,
+    /// The node's own containers with routes, which only this node serves.
+    pub containers: Vec<RoutedService>,
+}
+
+/// The requests to a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceLoad {
+    /// Requests and streams in progress, including those that wait for a task.
+    pub open: u64,
+    /// All requests so far.
+    pub total: u64,
+    /// Why a request has failed within the last minute.
+    pub error: Option<String>,
+}
