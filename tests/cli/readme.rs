@@ -46,6 +46,17 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
     },
     UsageTableRow { to: "see what needs attention, in a browser", says: &["hoist dashboard"], typed: At(dashboard) },
     UsageTableRow {
+        to: "serve a host name with HTTPS",
+        says: &["x-hoist-route: shop.localhost:80", "hoist route ls"],
+        typed: At(route),
+    },
+    UsageTableRow {
+        to: "undo a release",
+        says: &["hoist compose history", "hoist compose rollback"],
+        typed: At(rollback),
+    },
+    UsageTableRow { to: "be told about problems", says: &["hoist notify add ops URL"], typed: At(notify) },
+    UsageTableRow {
         to: "check a compose file",
         says: &["hoist compose config", "--format json", "--variables", "--hash '*'"],
         typed: At(config),
@@ -65,6 +76,11 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
             "hoist usage",
         ],
         typed: At(jobs),
+    },
+    UsageTableRow {
+        to: "use Slurm's commands",
+        says: &["hoist sbatch train.sh", "squeue", "sacct", "seff"],
+        typed: At(slurm),
     },
     UsageTableRow {
         to: "checkpoint a container and restore it",
@@ -187,7 +203,7 @@ fn every_command_in_the_usage_table_works() {
     for (to, say) in &rows {
         let line = USAGE_TABLE_ROWS.iter().find(|line| line.to == *to);
         let line = line.unwrap_or_else(|| {
-            panic!("docs/reference/commands.md tells how to {to:?}, and no test types it: add it to LINES")
+            panic!("docs/reference/commands.md tells how to {to:?}, and no test types it: add it to USAGE_TABLE_ROWS")
         });
         assert_eq!(quoted(say), line.says, "docs/reference/commands.md, {to:?}: the test types other commands");
     }
@@ -317,6 +333,39 @@ fn apptainer(person: &ShellUser<'_>, says: &[&str]) {
 fn dashboard(person: &ShellUser<'_>, says: &[&str]) {
     let link = person.types(says[0]).ok();
     assert!(person.types(&format!("curl -s '{}'", link.trim())).ok().contains("Signed in"), "{link}");
+}
+
+fn route(person: &ShellUser<'_>, says: &[&str]) {
+    person.host.write("project/route.yaml", &format!("services:\n  web:\n    {}\n", says[0]));
+    person.types("hoist up -d --wait -f compose.yaml -f route.yaml").ok();
+    assert!(person.types(says[1]).ok().contains("shop.localhost"));
+    assert!(wait_until(|| person.types("curl -sk https://shop.localhost/").stdout == "page\n"));
+    person.types("hoist down -v").ok();
+}
+
+fn rollback(person: &ShellUser<'_>, says: &[&str]) {
+    person.host.write("project/release.yaml", "services: {web: {environment: {RELEASE: new}}}\n");
+    person.types("hoist up -d --wait && hoist up -d --wait -f compose.yaml -f release.yaml").ok();
+    assert!(person.types(says[0]).ok().lines().count() > 2);
+    person.types(says[1]).ok();
+    assert!(!person.types("hoist compose exec -T web env").ok().contains("RELEASE"));
+    person.types("hoist down -v").ok();
+}
+
+fn notify(person: &ShellUser<'_>, says: &[&str]) {
+    person.types(&says[0].replace("URL", "http://127.0.0.1:9/ops")).ok();
+    assert!(person.types("hoist notify ls && hoist notify rm ops").ok().contains("ops"));
+}
+
+fn slurm(person: &ShellUser<'_>, says: &[&str]) {
+    person
+        .host
+        .write("project/train.sh", "#!/bin/sh\n#SBATCH --container-image=busybox --job-name=batch\necho trained\n");
+    let said = person.types(says[0]).ok();
+    let id = said.split_whitespace().next_back().unwrap();
+    assert!(person.types(&format!("hoist {}", says[1])).ok().contains("JOBID"));
+    assert!(wait_until(|| person.types(&format!("hoist {} -j {id}", says[2])).ok().contains("COMPLETED")));
+    assert!(person.types(&format!("hoist {} {id}", says[3])).ok().contains("COMPLETED"));
 }
 
 fn config(person: &ShellUser<'_>, says: &[&str]) {

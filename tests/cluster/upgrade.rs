@@ -9,6 +9,9 @@ use crate::support::{
     cluster::{TestCluster, address, until},
 };
 
+/// The newest version of the cluster's protocol.
+const NEWEST: &str = "10";
+
 /// Returns the older build, and the flags of its daemon.
 fn earlier() -> (String, &'static [&'static str]) {
     match std::env::var("HOIST_EARLIER_BUILD") {
@@ -92,7 +95,7 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
             assert_eq!(agreed(&cluster.hosts[at]), version, "a manager of the older program is there");
         }
     }
-    assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == "9")), "{}", agreed(&cluster.hosts[0]));
+    assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == NEWEST)), "{}", agreed(&cluster.hosts[0]));
     assert_eq!(containers(&cluster, "web"), before, "the upgrade has stopped a task");
     // The worker still runs the older binary, and works as before.
     cluster.hosts[0].hoist(&["service", "update", "-d", "--env-add", "A=1", "--force", "web"]).ok();
@@ -105,7 +108,10 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     let (token, manager) = (cluster.token("manager"), format!("{}:2377", address(0)));
     let refused = cluster.hosts[4].hoist(&["swarm", "join", "--token", &token, &manager]).fails(1);
     assert!(refused.contains(&format!("only up to version {version}")), "{refused}");
-    assert!(refused.contains("the managers use version 9: install a newer hoist on the node"), "{refused}");
+    assert!(
+        refused.contains(&format!("the managers use version {NEWEST}: install a newer hoist on the node")),
+        "{refused}"
+    );
     let worker = cluster.node_id(3);
     let refused = cluster.hosts[1].hoist(&["node", "promote", &worker]).fails(1);
     assert!(refused.contains("install a newer hoist on the node before it becomes a manager"), "{refused}");
@@ -122,13 +128,15 @@ fn older_binary_refuses_state_that_it_cannot_read() {
     cluster.init(&[]);
     cluster.join(1, "manager");
     (0..2).for_each(|at| cluster.wait_for(at, 2, 2));
-    assert!(until(|| agreed(&cluster.hosts[1]) == "9"));
+    assert!(until(|| agreed(&cluster.hosts[1]) == NEWEST));
     let (program, flags) = (HOIST, ["--cluster-protocol", "1"]);
     let host = &mut cluster.hosts[1];
     host.kill_daemon();
     let refusal = host.try_start_daemon_with(program, &flags).unwrap_err();
     assert!(
-        refusal.contains("version 9 of the cluster's protocol, but this binary supports versions up to 1"),
+        refusal.contains(&format!(
+            "version {NEWEST} of the cluster's protocol, but this binary supports versions up to 1"
+        )),
         "{refusal}"
     );
     assert!(refusal.contains("install a newer hoist here"), "{refusal}");
@@ -149,10 +157,11 @@ fn older_binary_refuses_state_that_it_cannot_read() {
     );
     kept.hosts[0].replace_daemon(HOIST, &[]);
     kept.wait_for(0, 1, 1);
-    assert!(until(|| agreed(&kept.hosts[0]) == "9"));
+    assert!(until(|| agreed(&kept.hosts[0]) == NEWEST));
     let wrong = kept.hosts[0].try_start_daemon_with(HOIST, &["--cluster-protocol", "99"]).unwrap_err();
     assert!(
-        wrong.contains("invalid value \"99\" for --cluster-protocol") && wrong.contains("expected 1 to 9"),
+        wrong.contains("invalid value \"99\" for --cluster-protocol")
+            && wrong.contains(&format!("expected 1 to {NEWEST}")),
         "{wrong}"
     );
 }

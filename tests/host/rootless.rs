@@ -20,6 +20,8 @@ use crate::support::{
 fn routes_are_served_at_ports_that_the_user_may_open() {
     let user = TestUser::plain(64130);
     user.write(".config/hoist/daemon.json", r#"{"routes": {"http-port": 8080, "https-port": 8443}}"#);
+    run(Command::new("kill").arg(user.daemon())).ok();
+    assert!(wait_until(|| user.daemon().is_empty()));
     user.write("compose.yaml", "services: {web: {image: hoist/hello, command: serve, x-hoist-route: shop.localhost}}");
     let up = user.hoist(&["up", "-d"]);
     assert!(up.code == 0 && up.stderr.contains("https://shop.localhost:8443/"), "{up:?}");

@@ -82,9 +82,17 @@ impl Dispatcher {
         mut registration: NodeRegistration,
     ) -> Result<(SessionId, CancellationToken), Status> {
         self.refuse_duplicate(node, &registration)?;
-        // If a former id is still connected, this machine is a clone of the machine that uses it.
+        // If a former id is still connected from another address, this machine is a clone of the one that uses it. From the
+        // same address, it is a session whose end has not been noticed yet.
+        let address = registration.address.map(|address| address.to_string());
         registration.former_ids.retain(|former| {
-            !self.sessions().values().any(|session| session.node == *former && !session.closed.is_cancelled())
+            let is_connected =
+                self.sessions().values().any(|session| session.node == *former && !session.closed.is_cancelled());
+            !is_connected
+                || self
+                    .inner
+                    .store
+                    .view(|tables| tables.nodes().get(former).map(|node| &node.address) == address.as_ref())
         });
         let instance = registration.instance.clone();
         let store = &self.inner.store;

@@ -15,10 +15,9 @@ use crate::support::{TestHost, cluster::until, lab::TestLab, shop::ShopLab, wait
 /// Sends bytes to the proxy of `m1`, and returns all that it answers until it closes the connection.
 fn exchange(shop: &ShopLab, request: &str) -> String {
     shop.write("request", request);
-    let script =
-        "import socket; s = socket.create_connection(('10.213.0.1', 80), 100); s.sendall(open('request', 'rb').read())
-try: print(s.makefile('r').read())
-except ConnectionResetError: print('reset')";
+    let script = "import socket; s = socket.create_connection(('10.213.0.1', 80), 100)
+try: s.sendall(open('request', 'rb').read()); print(s.makefile('r').read())
+except (BrokenPipeError, ConnectionResetError): print('reset')";
     shop.shell("m1", &format!("/usr/bin/python3 -c \"{script}\"")).ok()
 }
 

@@ -95,6 +95,7 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
         ("key", &[]),
         ("mac", &["ident"]),
         ("netns", &[]),
+        ("echo", &["netns"]),
         ("port_range", &[]),
         ("subnet", &[]),
         ("error", &["mac", "port_range", "subnet"]),
@@ -138,7 +139,6 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
                 "uplink",
             ],
         ),
-        ("echo", &["netns"]),
         (
             "networks",
             &[
