@@ -168,6 +168,7 @@ async fn serve(
         .dashboard
         .set(Arc::new(hoist_dashboard::DashboardServer::new(components.state.clone(), router.clone())));
     components.state.tasks.spawn(hoist_automation::run(components.state.clone()));
+    hoist_api::expire_replaced_volumes(&components.state);
     let mut servers = tokio::task::JoinSet::new();
     if let Some(listener) = metrics {
         servers.spawn_on(listener.serve(components.state.clone(), stop.clone()), requests);

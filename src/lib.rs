@@ -17,6 +17,7 @@ pub fn main() -> ExitCode {
     hoist_runtime::guard();
     if let Some(code) = daemon::names::run_if_asked()
         .or_else(hoist_proxy::run_if_invoked)
+        .or_else(hoist_engine::run_thaw_helper_if_invoked)
         .or_else(|| hoist_device::cdi::run_hook_if_invoked(std::env::args_os()))
     {
         return code;

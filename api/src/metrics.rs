@@ -1,5 +1,6 @@
 //! Metrics in Prometheus' text format, under Docker's names where it has them.
 
+mod backups;
 mod devices;
 mod routes;
 mod swarm;
@@ -93,6 +94,7 @@ pub async fn text(state: &ApiState) -> Result<String, ApiError> {
         cache.iter().filter(|entry| !entry.shared).map(|entry| entry.size).sum::<u64>(),
     );
     devices::write(&mut page, state).await?;
+    backups::write(&mut page, state);
     routes::write(&mut page, state);
     swarm::write(&mut page, state);
     process(&mut page);

@@ -181,6 +181,18 @@ const ROUTES: &[ApiRoute] = &[
     }),
     leader("/hoist/v1/routes/authority", || get(hoist::routes::authority)),
     leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)),
+    leader("/hoist/v1/volumes/{name}/move", || post(hoist::volume_moves::start)),
+    here("/hoist/v1/volumes/{name}/archive", || {
+        get(hoist::volume_archives::export).put(hoist::volume_archives::import)
+    }),
+    here("/hoist/v1/volumes/{name}/pass", || get(hoist::volume_steps::send).put(hoist::volume_steps::receive)),
+    here("/hoist/v1/volumes/step", || post(hoist::volume_steps::step)),
+    leader("/hoist/v1/backups", || get(hoist::backups::list)),
+    leader("/hoist/v1/backups/{name}", || post(hoist::backups::run)),
+    leader("/hoist/v1/backups/{name}/restore", || post(hoist::backups::restore)),
+    leader("/hoist/v1/backup-targets", || get(hoist::backups::targets)),
+    leader("/hoist/v1/backup-targets/{name}", || put(hoist::backups::add_target).delete(hoist::backups::remove_target)),
+    leader("/hoist/v1/backup-targets/{name}/check", || post(hoist::backups::check)),
     here("/hoist/v1/volumes/measure", || post(hoist::volumes::measure)),
     here("/hoist/v1/volumes/copy", || post(hoist::volumes::copy)),
     leader("/hoist/v1/nodes/{id}/tasks", || get(hoist::nodes::active_tasks)),

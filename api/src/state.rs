@@ -15,6 +15,7 @@ use super::{
     build::BuildApiState, error::ApiError, history::AuditHistory, hoist::dashboard::DashboardControl,
     proxy::RemoteExecs,
 };
+use crate::hoist::volume_steps::VolumeWork;
 
 /// The state that all handlers share. Cloning it is cheap.
 #[derive(Clone)]
@@ -37,6 +38,7 @@ pub struct ApiStateParts {
     /// Cancelled when the daemon is told to stop.
     pub stop: CancellationToken,
     pub history: AuditHistory,
+    pub volume_work: VolumeWork,
     /// Set once the dashboard has been created, which needs this state itself.
     pub dashboard: OnceLock<Arc<dyn DashboardControl>>,
 }

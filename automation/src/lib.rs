@@ -5,6 +5,7 @@
 //! - `autoscale` adjusts the number of replicas to their load.
 //! - `sleep` scales services without requests to zero, and back.
 //! - `certificates` obtains and renews the certificates of routed hosts.
+//! - `moves` takes volumes to other nodes, and `backups` keeps their schedules.
 //! - `prefetch` downloads the images of jobs while they wait.
 //!
 //! They know nothing of each other. Each waits for a record that needs it, and has no timer until then. What must
@@ -13,8 +14,10 @@
 #![forbid(unsafe_code)]
 
 mod autoscale;
+mod backups;
 mod certificates;
 mod follow;
+mod moves;
 mod notify;
 mod prefetch;
 mod sleep;
@@ -39,7 +42,9 @@ pub async fn run(state: ApiState) {
                     autoscale::run(&leader),
                     prefetch::run(&leader),
                     sleep::run(&leader),
-                    certificates::run(&leader)
+                    certificates::run(&leader),
+                    moves::run(&leader),
+                    backups::run(&leader)
                 )
             };
             term.run_until_cancelled(tasks).await;

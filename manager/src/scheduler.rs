@@ -6,7 +6,7 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, TaskId},
     label,
-    spec::{ClusterVolume, Node, Service, Task, TaskState},
+    spec::{Automation, ClusterVolume, Node, Service, Task, TaskState},
 };
 use hoist_scheduler::{NoSuitableNode, SchedulerSnapshot, TaskPlacement};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
@@ -72,6 +72,10 @@ impl SchedulerLoopState {
             } else if event.of::<ClusterVolume>().is_some() {
                 // The data may be on other nodes now.
                 roomier = true;
+            } else if let Some((Some(before), Some(after))) = event.of::<Automation>() {
+                if before.moves != after.moves {
+                    self.fresh.append(&mut self.followers);
+                }
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {
                 // The service's tasks may now be allowed to start without their volumes.
                 roomier |= before.spec.labels != after.spec.labels;

@@ -118,6 +118,7 @@ pub async fn build(
         member: supervisor.member().clone(),
         remote_execs: RemoteExecs::default(),
         history: AuditHistory::default(),
+        volume_work: hoist_api::VolumeWork::default(),
         clock,
         facts: hoist_api::SharedDaemonFacts::new(facts::gather(settings, roots, pools)?),
         tasks: TaskTracker::new(),

@@ -57,6 +57,11 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
     },
     UsageTableRow { to: "be told about problems", says: &["hoist notify add ops URL"], typed: At(notify) },
     UsageTableRow {
+        to: "back a volume up",
+        says: &["hoist backup target add offsite ADDRESS", "hoist backup run demo_data"],
+        typed: At(backup),
+    },
+    UsageTableRow {
         to: "check a compose file",
         says: &["hoist compose config", "--format json", "--variables", "--hash '*'"],
         typed: At(config),
@@ -366,6 +371,12 @@ fn slurm(person: &ShellUser<'_>, says: &[&str]) {
     assert!(person.types(&format!("hoist {}", says[1])).ok().contains("JOBID"));
     assert!(wait_until(|| person.types(&format!("hoist {} -j {id}", says[2])).ok().contains("COMPLETED")));
     assert!(person.types(&format!("hoist {} {id}", says[3])).ok().contains("COMPLETED"));
+}
+
+fn backup(person: &ShellUser<'_>, says: &[&str]) {
+    person.types(&format!("hoist up -d --wait && {}", says[0].replace("ADDRESS", "$PWD/../offsite"))).ok();
+    assert!(person.types(says[1]).ok().starts_with("Stored"));
+    person.types("hoist down -v").ok();
 }
 
 fn config(person: &ShellUser<'_>, says: &[&str]) {

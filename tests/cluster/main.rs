@@ -5,6 +5,7 @@
 mod support;
 
 mod automatic_updates;
+mod backups;
 mod faults;
 mod gpu_lab;
 mod image_distribution;
@@ -27,4 +28,5 @@ mod services;
 mod slurm;
 mod slurm_clients;
 mod upgrade;
+mod volume_moves;
 mod volumes;

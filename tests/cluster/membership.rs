@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::support::disk::TestDisk;
 use crate::support::{
     self,
     cluster::{TestCluster, address, until},
@@ -263,39 +264,11 @@ fn manager_that_lost_its_log_rejoins_as_a_new_voter() {
     );
 }
 
-/// A small disk for a manager's log, which exists as long as this value.
-struct SmallLogDisk(std::path::PathBuf);
-
-impl SmallLogDisk {
-    fn under(host: &support::TestHost, size: &str) -> Self {
-        let dir = host.data_root().join("cluster");
-        let kept = host.path().join("kept");
-        let mount = format!(
-            "mv {0} {1} && mkdir {0} && mount -t tmpfs -o size={size} tmpfs {0} && cp -a {1}/. {0}",
-            dir.display(),
-            kept.display()
-        );
-        support::run(std::process::Command::new("sh").args(["-c", &mount])).ok();
-        Self(dir)
-    }
-
-    fn grow(&self, size: &str) {
-        let options = format!("remount,size={size}");
-        support::run(std::process::Command::new("mount").args(["-o", &options]).arg(&self.0)).ok();
-    }
-}
-
-impl Drop for SmallLogDisk {
-    fn drop(&mut self) {
-        let _ = std::process::Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
-
 #[test]
 fn a_manager_whose_disk_was_full_for_long_catches_up() {
     let mut cluster = TestCluster::new(3);
     cluster.hosts[2].kill_daemon();
-    let disk = SmallLogDisk::under(&cluster.hosts[2], "4m");
+    let disk = TestDisk::tmpfs(&cluster.hosts[2].data_root().join("cluster"), "4m");
     cluster.hosts[2].start_daemon();
     cluster.init(&[]);
     cluster.join(1, "manager");

@@ -33,8 +33,10 @@ fn every_section_with_commands_has_a_test() {
         "A manager is lost, but a majority is left",
         "A node is down",
         "All managers are lost",
+        "Everything is lost",
         "Joining again",
         "Restoring a volume",
+        "Scheduled backups",
         "The cluster's state and images",
         "Volumes",
     ];
@@ -53,11 +55,28 @@ fn a_backup_replaces_a_lost_worker() {
 
     shop.lab(&["kill", "w1"]).ok();
     shop.wait_until_down("w1");
-    shop.at("w2", "import root.tar busybox").ok();
     follow(&shop, "w2", "Restoring a volume");
     shop.m1("node update --availability active w2").ok();
     follow(&shop, "m1", "A node is down");
     assert_eq!((shop.node_of("shop_db").as_str(), shop.rows()), ("w2", rows));
+}
+
+#[test]
+fn a_new_cluster_restores_a_project_from_its_file_the_target_and_the_key() {
+    let (old, new) = (ShopLab::new(1, 1), ShopLab::new(1, 1));
+    let target = format!("TARGET={}\n", new.path().join("offsite").display());
+    let file = DATABASE_YAML.replace("{data: {}}", "{data: {x-hoist-backup: {to: offsite, cron: '0 3 * * *'}}}");
+    old.up(&file).ok();
+    let rows = old.rows();
+    old.shell("m1", &(target.clone() + &sections()["Scheduled backups"])).ok();
+    fs::copy(old.path().join("offsite.key"), new.path().join("offsite.key")).unwrap();
+    drop(old);
+
+    new.write("compose.yaml", &file);
+    new.shell("m1", &(target + &sections()["Everything is lost"])).ok();
+    assert_eq!(new.rows(), rows);
+    let state = "restic -q -r offsite -p offsite.key restore latest --tag cluster --target . >&2; ls cluster";
+    assert_eq!(new.shell("m1", state).ok(), "key\nswarm.snapshot\n");
 }
 
 #[test]

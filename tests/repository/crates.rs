@@ -28,6 +28,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-image", &["hoist-proto", "hoist-oci"]),
     ("hoist-network", &["hoist-proto"]),
     ("hoist-proxy", &["hoist-proto", "hoist-link", "hoist-network", "hoist-runtime"]),
+    ("hoist-backup", &["hoist-proto"]),
     ("hoist-volume", &["hoist-proto"]),
     ("hoist-build", &["hoist-proto", "hoist-oci"]),
     ("hoist-device", &["hoist-proto", "hoist-choice"]),
@@ -76,6 +77,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         "hoist-api",
         &[
             "hoist-docker",
+            "hoist-backup",
             "hoist-proxy",
             "hoist-cluster",
             "hoist-proto",

@@ -3,8 +3,10 @@
 #![allow(dead_code, clippy::print_stderr)] // each test binary uses only a part of this; failures are printed
 
 pub mod cluster;
+pub mod disk;
 pub mod lab;
 pub mod lab_registry;
+pub mod postgres;
 pub mod shop;
 pub mod site;
 pub mod user;

@@ -4,6 +4,7 @@ mod build;
 mod cluster;
 mod exec;
 mod files;
+mod freeze;
 mod task_images;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use crate::secrets::SecretDirs;
 use crate::selinux::Selinux;
 use crate::streams::{AttachedStreams, LogStream};
 use crate::{EngineError, Result};
+pub use freeze::{FrozenContainers, run_thaw_helper_if_invoked};
 
 /// The containers of one machine. Clones share one engine.
 #[derive(Clone)]
@@ -64,6 +66,7 @@ impl Engine {
             selinux: Selinux::open(options.defaults.selinux)?,
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
+            making_room: tokio::sync::Mutex::default(),
             going_down: false.into(),
             options,
         });

@@ -154,7 +154,9 @@ impl EngineError {
             },
             Self::Volume(error) => match error {
                 hoist_volume::Error::NotFound(_) | hoist_volume::Error::NoDriver(_) => K::NotFound,
-                hoist_volume::Error::InUse { .. } | hoist_volume::Error::Exists(_) => K::Conflict,
+                hoist_volume::Error::InUse { .. }
+                | hoist_volume::Error::Exists(_)
+                | hoist_volume::Error::Sealed { .. } => K::Conflict,
                 hoist_volume::Error::Invalid(_) => K::InvalidParameter,
                 _ => K::System,
             },

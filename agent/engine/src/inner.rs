@@ -102,6 +102,8 @@ pub(crate) struct EngineInner {
     /// All background tasks.
     pub tasks: TaskTracker,
     pub closing: CancellationToken,
+    /// Held while images are removed to make room, so that a second round does not take the next ones meanwhile.
+    pub making_room: tokio::sync::Mutex<()>,
     /// Set while the machine shuts down: containers' exits are then not saved.
     pub going_down: AtomicBool,
 }

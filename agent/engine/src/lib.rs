@@ -48,6 +48,7 @@ pub use cluster_networks::{ClusterNetworkProvider, NetworkJoinRequest};
 pub use container::friendly_name;
 pub use defaults::ContainerDefaults;
 pub use engine::Engine;
+pub use engine::{FrozenContainers, run_thaw_helper_if_invoked};
 pub use error::{EngineError, ErrorKind};
 pub use events::{Event, EventActor, EventBus, EventSubscription};
 pub use inner::EngineOptions;

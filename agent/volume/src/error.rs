@@ -42,6 +42,17 @@ pub enum Error {
     /// A copy would overwrite the volume's data.
     #[error("volume {0} already exists and is not empty; remove it with \"hoist volume rm {0}\" to replace it")]
     NotEmpty(String),
+    /// The volume is being moved, or has been.
+    #[error("volume {name} is being moved to another node; if no cluster will finish that, remove {} to use this copy", marker.display())]
+    Sealed {
+        /// The volume.
+        name: String,
+        /// The file that says so.
+        marker: std::path::PathBuf,
+    },
+    /// A step of a move does not find what the one before it has left.
+    #[error("the move was given up, or the daemon was restarted")]
+    MoveLost,
     /// A copy does not fit on the disk.
     #[error("volume {name} needs {needed}, but only {available} is free in the data root")]
     NoSpace {

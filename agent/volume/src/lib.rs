@@ -4,7 +4,8 @@
 //! the containers that use them, and the `local` driver's mounts (`type`, `o`, `device`), which exist as long as a
 //! container uses the volume. It knows nothing about containers except their ids.
 //!
-//! The entry point is [`VolumeStore`]. [`copy_tree`] and [`verify_tree`] copy the files of a volume.
+//! The entry point is [`VolumeStore`]. [`copy_tree`] and [`verify_tree`] copy the files of a volume
+//! once; [`TreeSender`] and [`receive_tree`] keep a copy up to date while they change.
 #![forbid(unsafe_code)]
 
 mod copy;
@@ -14,11 +15,11 @@ mod local;
 mod model;
 mod volumes;
 
-pub use copy::{CopyError, CopyProgress, TreeSummary, copy_tree, measure, verify_tree};
+pub use copy::{CopyError, CopyProgress, TreeSender, TreeSummary, copy_tree, measure, receive_tree, verify_tree};
 pub use error::Error;
 pub use first_copy::InitialVolumeCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
-pub use volumes::{VolumeStore, subpath};
+pub use volumes::{StagingDirectory, VolumeStore, subpath};
 
 /// The label of a copied volume, with the [`TreeSummary::fingerprint`] that its source had.
 pub const COPY_FINGERPRINT_LABEL: &str = "hoist.copy.fingerprint";

@@ -1,6 +1,8 @@
 //! The public API for volumes.
 
 mod import;
+mod moves;
+mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,6 +17,8 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::model::{PruneOptions, PruneReport, Volume, VolumeRecord};
 use crate::{Error, InitialVolumeCopy, local};
+
+pub use staging::StagingDirectory;
 
 const VOLUME_RECORD_FILE: &str = "volume.json";
 const VOLUME_DATA_DIR: &str = "_data";
@@ -34,6 +38,7 @@ pub struct VolumeStore {
 struct VolumeStoreInner {
     root: PathBuf,
     entries: Mutex<BTreeMap<String, VolumeEntry>>,
+    moves: Mutex<moves::MovesInProgress>,
 }
 
 struct VolumeEntry {
@@ -42,6 +47,8 @@ struct VolumeEntry {
     users: BTreeSet<String>,
     /// The running containers among `users`.
     running: BTreeSet<String>,
+    /// How often a container has mounted it since the daemon started.
+    mounts: u64,
 }
 
 impl VolumeStore {
@@ -76,9 +83,9 @@ impl VolumeStore {
             let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
             volume.name.clone_from(&name);
             volume.mountpoint = data;
-            entries.insert(name, VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new() });
+            entries.insert(name, VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0 });
         }
-        Ok(Self { inner: Arc::new(VolumeStoreInner { root, entries: Mutex::new(entries) }) })
+        Ok(Self { inner: Arc::new(VolumeStoreInner { root, entries: Mutex::new(entries), moves: Mutex::default() }) })
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, VolumeEntry>> {
@@ -114,7 +121,7 @@ impl VolumeStore {
             let _ = std::fs::remove_dir_all(&dir);
             return Err(error.into());
         }
-        let entry = VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new() };
+        let entry = VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0 };
         let seen = entry.seen();
         entries.insert(name, entry);
         Ok(seen)
@@ -144,6 +151,7 @@ impl VolumeStore {
             let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
             return Err(Error::InUse { name: name.into(), users });
         }
+        self.check_not_sealed(name)?;
         local::unmount(&entry.volume.mountpoint)?;
         let dir = self.inner.root.join(name);
         // Rename it first, so that a crash in between does not leave a volume that has lost some of its files.
@@ -176,7 +184,7 @@ impl VolumeStore {
                     report.removed.push(volume.name);
                 }
                 // A container has started to use it meanwhile, or another call has removed it.
-                Err(Error::InUse { .. } | Error::NotFound(_)) => {}
+                Err(Error::InUse { .. } | Error::NotFound(_) | Error::Sealed { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -209,8 +217,12 @@ impl VolumeStore {
     pub fn mount(&self, name: &str, container: &str) -> Result<PathBuf, Error> {
         let mut entries = self.entries();
         let entry = entries.get_mut(name).ok_or_else(|| Error::NotFound(name.into()))?;
+        self.check_not_sealed(name)?;
         local::mount(name, &entry.volume.options, &entry.volume.mountpoint)?;
+        // The volume may have been away on another node since the container was created.
+        entry.users.insert(container.into());
         entry.running.insert(container.into());
+        entry.mounts += 1;
         Ok(entry.volume.mountpoint.clone())
     }
 
@@ -239,6 +251,29 @@ impl VolumeStore {
         Ok(InitialVolumeCopy::begin(&self.inner.root.join(name), &self.inspect(name)?.mountpoint)?)
     }
 
+    /// Returns the ids of the containers that have the volume mounted.
+    pub fn running_users(&self, name: &str) -> BTreeSet<String> {
+        self.entries().get(name).map(|entry| entry.running.clone()).unwrap_or_default()
+    }
+
+    /// Returns a number that changes whenever a container mounts the volume.
+    pub fn mount_count(&self, name: &str) -> u64 {
+        self.entries().get(name).map_or(0, |entry| entry.mounts)
+    }
+
+    /// Returns a volume whose files are in its own directory.
+    ///
+    /// # Errors
+    /// Fails if there is no such volume, or if it mounts something else.
+    pub fn inspect_stored(&self, name: &str) -> Result<Volume, Error> {
+        let volume = self.inspect(name)?;
+        if volume.options.is_empty() {
+            Ok(volume)
+        } else {
+            Err(Error::Invalid(format!("volume {name} has driver options, so its files are not stored by Hoist")))
+        }
+    }
+
     /// Returns the volume's size on disk, in bytes.
     ///
     /// # Errors
@@ -249,6 +284,11 @@ impl VolumeStore {
 }
 
 impl VolumeEntry {
+    fn check_unmounted(&self) -> Result<(), Error> {
+        let users: Vec<String> = self.running.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
+        if users.is_empty() { Ok(()) } else { Err(Error::InUse { name: self.volume.name.clone(), users }) }
+    }
+
     fn seen(&self) -> Volume {
         Volume { users: self.users.iter().cloned().collect(), ..self.volume.clone() }
     }

@@ -17,6 +17,7 @@
 //! - [`run`] and [`exec`]: run a container or a process over one connection, where Docker's clients need several
 //!   requests.
 
+pub mod backups;
 pub mod build;
 pub mod connect;
 pub mod dashboard;
@@ -35,4 +36,8 @@ pub mod routes;
 pub mod run;
 mod session;
 pub mod snapshot;
+pub mod volume_archives;
+mod volume_copies;
+pub mod volume_moves;
+pub mod volume_steps;
 pub mod volumes;

@@ -58,11 +58,20 @@ pub async fn post<T: DeserializeOwned>(
     body: &impl Serialize,
 ) -> Result<T, NodeRequestError> {
     let request = Request::post(path).header(header::CONTENT_TYPE, "application/json");
-    let (head, body) = send(state, node, request.body(serde_json::to_vec(body)?.into())?).await?.into_parts();
-    let body = axum::body::to_bytes(body, MAX_NODE_RESPONSE_BYTES).await?;
+    let answer = exchange(state, node, request.body(serde_json::to_vec(body)?.into())?).await?;
+    Ok(json::from_slice(&axum::body::to_bytes(answer, MAX_NODE_RESPONSE_BYTES).await?)?)
+}
+
+/// Sends any request to a node, and returns the body of a successful response.
+///
+/// # Errors
+/// The same errors as [`post`].
+pub async fn exchange(state: &ApiState, node: &Node, request: Request) -> Result<Body, NodeRequestError> {
+    let (head, body) = send(state, node, request).await?.into_parts();
     if head.status.is_success() {
-        return Ok(json::from_slice(&body)?);
+        return Ok(body);
     }
+    let body = axum::body::to_bytes(body, MAX_NODE_RESPONSE_BYTES).await?;
     Err(json::from_slice(&body).map_or(NodeRequestError::Status(head.status), NodeRequestError::Refused))
 }
 

@@ -1,9 +1,10 @@
 //! Sends one message when a problem begins, and one when it ends.
 //!
-//! `services`, `nodes`, `routes` and `jobs` describe the present. The difference to what was announced is written to the store
+//! `services`, `nodes`, `routes`, `backups` and `jobs` describe the present. The difference to what was announced is written to the store
 //! together with its messages, so a new leader neither repeats nor loses one. `delivery` sends them, as `format` words
 //! them.
 
+mod backups;
 mod delivery;
 mod format;
 mod jobs;
@@ -68,6 +69,7 @@ async fn announce(leader: &Leader, conditions: &Mutex<nodes::Conditions>) {
         });
         if leader.view(|tables| tables.automation().is_some_and(|automation| has_channels(automation))) {
             routes::find(&leader.control.routes(), now, &mut findings);
+            backups::find(leader.control.backup_statuses(), now, &mut findings);
         }
         first_seen.retain(|key, _| findings.problems.contains_key(key));
         for (key, (notice, _)) in &mut findings.problems {

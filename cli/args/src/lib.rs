@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backup;
 pub mod build;
 pub mod checkpoint;
 pub mod compose;
@@ -139,6 +140,14 @@ top_level! {
     /// Show GPU and CPU hours by user, project or day
     #[command(display_order = 1)]
     Usage(job::UsageArgs),
+    /// Back up and restore volumes
+    #[command(
+        display_order = 1,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist backup run shop_data"
+    )]
+    Backup { #[command(subcommand)] command: backup::BackupCommand },
     /// Show the host names that services have, and manage their certificates
     #[command(
         display_order = 1,

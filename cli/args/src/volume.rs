@@ -1,5 +1,7 @@
 //! Commands for volumes.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use super::ListFormat;
@@ -10,11 +12,17 @@ use super::ListFormat;
 pub enum VolumeCommand {
     /// Create a volume
     Create(CreateArgs),
+    /// Write a volume's files as a tar archive
+    Export(ExportArgs),
+    /// Create a volume from a tar archive
+    Import(ImportArgs),
     /// Show details of volumes
     Inspect(InspectArgs),
     /// List volumes
     #[command(visible_alias = "list")]
     Ls(LsArgs),
+    /// Move a volume and its services to another node
+    Move(MoveArgs),
     /// Remove unused volumes
     Prune(PruneArgs),
     /// Remove volumes
@@ -92,4 +100,29 @@ pub struct RmArgs {
     pub force: bool,
     #[arg(value_name = "VOLUME", required = true)]
     pub volumes: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist volume export shop_data >data.tar")]
+pub struct ExportArgs {
+    /// Write to this file instead of standard output
+    #[arg(short, long, value_name = "FILE")]
+    pub output: Option<PathBuf>,
+    pub volume: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist volume import shop_data <data.tar")]
+pub struct ImportArgs {
+    /// Read from this file instead of standard input
+    #[arg(short, long, value_name = "FILE")]
+    pub input: Option<PathBuf>,
+    pub volume: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist volume move shop_data w2")]
+pub struct MoveArgs {
+    pub volume: String,
+    pub node: String,
 }

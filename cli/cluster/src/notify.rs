@@ -62,9 +62,6 @@ async fn add(cx: &Context, args: NotifyAddArgs) -> CommandResult {
     // The values of the flags are the names that the API uses.
     let format = json::from_value::<Option<MessageFormat>>(&args.format.into())?.unwrap_or_else(|| format_of(&address));
     let mut topics: BTreeSet<Topic> = json::from_value(&args.on.into())?;
-    if topics.contains(&Topic::Backup) {
-        cx.printer.warn("this version of Hoist has no messages about backups");
-    }
     if topics.is_empty() {
         topics.extend(DEFAULT_TOPICS);
     }

@@ -93,6 +93,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Gpu { command } => gpu::run(cx, command).await,
         C::Queue(args) => job::queue(cx, args).await,
         C::Usage(args) => job::usage(cx, args).await,
+        C::Backup { command } => volume::backup::run(cx, command).await,
         C::Route { command } => route::run(cx, command).await,
         C::Notify { command } => notify::run(cx, command).await,
         C::Sbatch(args) => job::slurm::run(cx, "sbatch", args).await,
@@ -270,6 +271,9 @@ async fn on_volume(cx: &Context, command: VolumeCommand) -> CommandResult {
     use VolumeCommand as C;
     match command {
         C::Create(args) => volume::create::run(cx, args).await,
+        C::Export(args) => volume::archive::export(cx, args).await,
+        C::Import(args) => volume::archive::import(cx, args).await,
+        C::Move(args) => volume::transfer::move_to_node(cx, args).await,
         C::Inspect(args) => volume::inspect::run(cx, args).await,
         C::Ls(args) => volume::ls::run(cx, args).await,
         C::Prune(args) => volume::prune::run(cx, args).await,

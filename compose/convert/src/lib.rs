@@ -136,7 +136,7 @@ pub fn convert(project: &Project, chosen: &[String], inputs: &ConversionInputs) 
     }
     for (key, volume) in &project.volumes {
         if desired.services.iter().any(|service| service.volumes.contains(key)) {
-            desired.volumes.push(mounts::volume(project, key, volume));
+            desired.volumes.push(mounts::volume(project, key, volume, &mut problems));
         }
     }
     mounts::stored_files(project, inputs, &mut desired, &mut problems);

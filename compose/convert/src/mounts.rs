@@ -1,6 +1,6 @@
 //! Converts volumes, binds and tmpfs mounts, and secrets and configs as files.
 
-use hoist_compose::model::{self, Project, Service};
+use hoist_compose::model::{self, Project, Service, hoist_keys};
 use hoist_proto::{
     label::PROJECT,
     spec::{FileContent, FileMount, Mount, MountKind, VolumeSpec},
@@ -21,13 +21,31 @@ pub(super) fn keys(service: &Service) -> Vec<String> {
     keys
 }
 
-pub(super) fn volume(project: &Project, key: &str, volume: &model::Volume) -> DesiredResource<VolumeSpec> {
-    let own = volume.labels.iter().map(|(key, value)| (key.clone(), value.clone()));
+pub(super) fn volume(
+    project: &Project,
+    key: &str,
+    volume: &model::Volume,
+    problems: &mut ConversionErrors,
+) -> DesiredResource<VolumeSpec> {
+    let own = volume.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+    let own = hoist_keys::volume_labels(
+        own,
+        volume.extensions.get(hoist_keys::MOVE),
+        volume.extensions.get(hoist_keys::BACKUP),
+    );
+    let own = own.map_err(|error| problems.of_project(format!("volume {key:?}: {error}"))).unwrap_or_default();
+    let is_directory = volume.driver_opts.is_empty() && !volume.external && !volume.name.contains("{{");
+    if !is_directory && own.keys().any(|label| hoist_keys::is_volume_setting(label)) {
+        problems.of_project(format!("volume {key:?}: it cannot be moved or backed up by a setting, because it is external, or has driver_opts or a template in its name"));
+    }
+    let mut definition = volume.clone();
+    definition.labels.retain(|label, _| !hoist_keys::is_volume_setting(label));
+    definition.extensions.0.retain(|key, _| !hoist_keys::is_volume_setting(key));
     let spec = VolumeSpec {
         name: volume.name.clone(),
         driver: volume.driver.clone().unwrap_or_default(),
         driver_options: pairs(&volume.driver_opts),
-        labels: resource_labels(&project.name, "volume", key, own, volume),
+        labels: resource_labels(&project.name, "volume", key, own.into_iter(), &definition),
     };
     DesiredResource { key: key.to_owned(), spec, external: volume.external }
 }

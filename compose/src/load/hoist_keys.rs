@@ -4,11 +4,13 @@ use super::node::Node;
 use super::pattern::subject;
 use super::report::LoadReport;
 use crate::diagnostic::nearest;
-use crate::model::hoist_keys::{self, AS_ME, CONTEXT, JOB, KeyError, PROBE, ROUTE, SCALE, SEND, UPDATE};
+use crate::model::hoist_keys::{self, AS_ME, BACKUP, CONTEXT, JOB, KeyError, MOVE, PROBE, ROUTE, SCALE, SEND, UPDATE};
 
 const PREFIX: &str = "x-hoist";
 const PROJECT_KEYS: [&str; 3] = [AS_ME, CONTEXT, SEND];
 const SERVICE_KEYS: [&str; 7] = [AS_ME, JOB, PROBE, ROUTE, SCALE, SEND, UPDATE];
+
+const VOLUME_KEYS: [&str; 2] = [BACKUP, MOVE];
 
 pub(super) fn check(tree: &Node, report: &mut LoadReport) {
     // The top level is also where users define anchors, under any name.
@@ -33,7 +35,13 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
         }
     }
     report.set_service(None);
-    let resources = ["networks", "volumes", "secrets", "configs"].map(|section| entries(tree.get(section)));
+    for (name, volume) in entries(tree.get("volumes")) {
+        own_keys(volume).for_each(|(key, value)| warn_if_unknown(key, value, &VOLUME_KEYS, report));
+        let [moves, backup] = [MOVE, BACKUP].map(|key| volume.get(key).map(Node::to_json));
+        let checked = hoist_keys::volume_labels(Default::default(), moves.as_ref(), backup.as_ref()).map(drop);
+        report_error(volume, &format!("{}: ", subject(["volumes", name])), checked, report);
+    }
+    let resources = ["networks", "secrets", "configs"].map(|section| entries(tree.get(section)));
     for (key, value) in resources.into_iter().flatten().flat_map(|(_, resource)| own_keys(resource)) {
         warn_if_unknown(key, value, &[], report);
     }
@@ -79,9 +87,12 @@ fn warn_if_unknown(key: &str, value: &Node, known: &[&str], report: &mut LoadRep
     if known.contains(&key) {
         return;
     }
-    let all = || SERVICE_KEYS.into_iter().chain(PROJECT_KEYS);
+    let all = || SERVICE_KEYS.into_iter().chain(PROJECT_KEYS).chain(VOLUME_KEYS);
     let hint = match nearest(key, all()) {
         Some(CONTEXT) if key == CONTEXT => "; it belongs at the top level".to_owned(),
+        Some(same @ (BACKUP | MOVE)) if same == key => {
+            "; it belongs directly below a volume at the top level".to_owned()
+        }
         Some(same) if same == key => "; it belongs directly below a service".to_owned(),
         Some(other) => format!("; did you mean {other:?}?"),
         None => String::new(),

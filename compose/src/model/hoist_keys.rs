@@ -12,12 +12,16 @@ use serde_json::{Map, Value};
 use crate::diagnostic::nearest;
 
 mod route;
+mod volume;
 
 pub use route::{route_secrets, routes};
+pub use volume::{is_volume_setting, volume_labels};
 
 pub const AS_ME: &str = "x-hoist-as-me";
+pub const BACKUP: &str = "x-hoist-backup";
 pub const CONTEXT: &str = "x-hoist-context";
 pub const JOB: &str = "x-hoist-job";
+pub const MOVE: &str = "x-hoist-move";
 pub const PROBE: &str = "x-hoist-probe";
 pub const ROUTE: &str = "x-hoist-route";
 pub const SCALE: &str = "x-hoist-scale";

@@ -164,6 +164,12 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
             });
         }
     }
+    for status in control.backup_statuses() {
+        if let Some((state, why)) = status.problem {
+            let (name, path, state) = (format!("backup of {}", status.volume), "/volumes".into(), state.into());
+            problems.push(AttentionItem { tone: StatusTone::Bad, name, path, state, why, ..AttentionItem::default() });
+        }
+    }
     for route in control.routes() {
         let not_served = route.proxy_error.map(|why| ("not served", why));
         if let Some((state, why)) = not_served.or(route.certificate_error.map(|why| ("certificate", why))) {

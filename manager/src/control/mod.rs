@@ -6,6 +6,7 @@
 
 mod api;
 mod automatic;
+mod backups;
 mod cluster;
 mod counts;
 mod crons;
@@ -14,6 +15,7 @@ mod error;
 mod files;
 mod jobs;
 mod limits;
+mod moves;
 mod networks;
 mod nodes;
 mod notifications;
@@ -41,3 +43,4 @@ pub use crate::{
 };
 
 pub use crate::routes::RouteSnapshot;
+pub use backups::BackupStatus;

@@ -155,7 +155,7 @@ pub(crate) fn is_done(service: &Service, task: &Task) -> bool {
 /// service's constraints.
 pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Option<&'static str> {
     let node = tables.nodes().get(task.node.as_ref()?)?;
-    if node.spec.availability == Availability::Drain {
+    if node.spec.availability == Availability::Drain && placement::moves::moved_with(tables, task).is_none() {
         return Some("its node is drained");
     }
     if faulty_device(task, node).is_some() {

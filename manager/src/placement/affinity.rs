@@ -10,6 +10,7 @@ use hoist_proto::{
 use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
+use super::moves;
 use super::volumes::{self, CoMountedVolumes, SlotNodeHistory, VolumeAffinity};
 use crate::tasks::{container_name, is_lost, node_name};
 
@@ -81,6 +82,9 @@ impl AffinityResolver {
 
     /// Returns where a task that waits for a node belongs.
     pub(crate) fn find(&mut self, tables: &Tables, task: &Task) -> NodeAffinity {
+        if let Some(volume) = volumes::names_of(tables, task).find(|name| moves::is_held(tables, name)) {
+            return NodeAffinity::Waits(format!("waiting until its volume {volume} has been moved"));
+        }
         let mut with = None;
         for (container, service) in companions(tables, task) {
             let Some(node) = whereabouts(tables, service, task) else {
@@ -126,6 +130,10 @@ pub(crate) fn is_bound_to_nodes(tables: &Tables, task: &Task) -> bool {
 
 /// Returns why the task cannot move to another node, or `None` if it can.
 pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
+    if let Some(volume) = moves::moved_with(tables, task) {
+        let failure = tables.automation().and_then(|automation| automation.failed_moves.get(&volume));
+        return failure.map(|failure| format!("its volume {volume} could not be moved: {}", failure.why));
+    }
     if let Some(volume) =
         volumes::names_of(tables, task).next().filter(|_| task.slot != 0 && volumes::is_pinned_to_data(tables, task))
     {

@@ -6,13 +6,16 @@ use hoist_proto::{
     id::NodeId,
     label,
     spec::{
-        ClusterVolume, ContainerSpec, JobSpec, Mount, ResourcesInUse, Service, ServiceLifecycle, TaskState,
+        Automation, ClusterVolume, ContainerSpec, JobSpec, Mount, ResourcesInUse, Service, ServiceLifecycle, TaskState,
         VolumePolicy,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use super::volumes::{is_directory, names_of, noted};
+use super::{
+    moves,
+    volumes::{is_directory, names_of, noted},
+};
 use crate::{networks::is_cluster, revisions, tasks::orphan_tasks};
 
 /// Records that a node has exactly these named volumes.
@@ -27,11 +30,14 @@ pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Resu
             && !present.contains(name.as_str())
             && !expected.contains(name)
             && !name.contains("{{")
+            && moves::move_of(tx, name).is_none()
     };
     let gone: Vec<_> = tx.volumes().iter().filter(|volume| is_gone(volume)).map(|volume| volume.id.clone()).collect();
     for id in gone {
         tx.modify::<ClusterVolume>(&id, |volume| volume.nodes.retain(|other| other != node))?;
     }
+    // During a move, both nodes may have the volume or lack it, and the move decides where it is.
+    let present: Vec<&str> = present.into_iter().filter(|name| moves::move_of(tx, name).is_none()).collect();
     for name in present {
         match tx.volumes().named(name).cloned() {
             None => tx.put(noted(name.to_owned(), None, node))?,
@@ -53,6 +59,15 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
         tx.modify::<ClusterVolume>(&id, |volume| {
             volume.nodes.retain(|other| other != node);
             volume.nodes.iter_mut().filter(|other| *other == former).for_each(|other| *other = node.clone());
+        })?;
+    }
+    // It may have a sealed copy, which only the rest of its move releases.
+    if let Some(id) =
+        tx.automation().filter(|automation| !automation.moves.is_empty()).map(|automation| automation.id.clone())
+    {
+        tx.modify::<Automation>(&id, |automation| {
+            let ends = automation.moves.values_mut().flat_map(|moving| [&mut moving.from, &mut moving.to]);
+            ends.filter(|end| *end == former).for_each(|end| *end = node.clone());
         })?;
     }
     orphan_tasks(tx, former, "its machine has rejoined as another node", |_, _| true)
@@ -84,6 +99,7 @@ pub(crate) fn data_nodes(tables: &Tables, job: &JobSpec) -> Option<DataNodes> {
         if !nodes.is_empty() {
             let found = found.get_or_insert_with(|| DataNodes { nodes: nodes.clone(), volumes: Vec::new() });
             found.nodes.retain(|node| nodes.contains(node));
+            found.nodes.retain(|_| !moves::is_held(tables, name));
             found.volumes.push(name.to_owned());
         }
     }

@@ -3,11 +3,13 @@
 //! - `affinity` keeps a task beside the container whose namespaces or mounts it shares, and near its last container.
 //! - `volumes` keeps it with the data of its named volumes.
 //! - `inventory` knows which nodes have which volumes, and which volumes and images are needed.
+//! - `moves` knows which volumes are being moved, and which leave a node that is drained.
 //! - `overlap` finds out whether a task can start beside the one that it replaces.
 //! - `rebalance` chooses the tasks that should move to nodes that have fewer.
 
 mod affinity;
 pub(crate) mod inventory;
+pub(crate) mod moves;
 mod overlap;
 mod rebalance;
 pub(crate) mod volumes;

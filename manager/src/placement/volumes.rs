@@ -297,7 +297,7 @@ pub(crate) fn record_volume_nodes(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -
 
 /// Returns the record of a volume that a node creates for a task. If a project's template names it, it belongs to the
 /// project and is removed with it.
-pub(super) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &NodeId) -> ClusterVolume {
+pub(crate) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &NodeId) -> ClusterVolume {
     let template = template.filter(|template| !template.external);
     let labels = template.map(|template| template.spec.labels.clone()).unwrap_or_default();
     ClusterVolume {

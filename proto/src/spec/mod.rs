@@ -3,6 +3,7 @@
 //! [`ContainerSpec`] is used everywhere: the REST API converts Docker's JSON to it, the control plane converts a
 //! compose service to it, and an agent passes it to the engine unchanged.
 
+mod backup;
 mod batch;
 mod certificate;
 mod cluster;
@@ -30,7 +31,9 @@ mod task;
 mod ulimit;
 mod usage;
 mod volume;
+mod volume_move;
 
+pub use backup::*;
 pub use batch::*;
 pub use certificate::*;
 pub use cluster::*;
@@ -58,3 +61,4 @@ pub use task::*;
 pub use ulimit::{BadUlimit, Ulimit};
 pub use usage::*;
 pub use volume::*;
+pub use volume_move::*;

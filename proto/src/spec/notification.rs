@@ -8,7 +8,7 @@ use std::{
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{AcmeSettings, RecordMeta, SecretText, SeenImage};
+use super::{AcmeSettings, BackupHistory, BackupTarget, FailedMove, RecordMeta, SecretText, SeenImage, VolumeMove};
 use crate::id::ClusterId;
 
 /// What the leader's automatic tasks remember, so that the next leader neither repeats nor forgets anything.
@@ -33,6 +33,17 @@ pub struct Automation {
     /// The certificate and the key of the authority for `tls: local`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_authority: Option<SecretText>,
+    /// The moves of volumes in progress, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moves: BTreeMap<String, VolumeMove>,
+    /// Why the last move of a volume has failed, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_moves: BTreeMap<String, FailedMove>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backup_targets: BTreeMap<String, BackupTarget>,
+    /// By the name of the volume.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backups: BTreeMap<String, BackupHistory>,
 }
 
 impl Automation {
@@ -48,6 +59,10 @@ impl Automation {
             acme: None,
             acme_account: None,
             local_authority: None,
+            moves: BTreeMap::new(),
+            failed_moves: BTreeMap::new(),
+            backup_targets: BTreeMap::new(),
+            backups: BTreeMap::new(),
         }
     }
 }

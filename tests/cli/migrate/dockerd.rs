@@ -7,7 +7,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use crate::support::{CommandOutput, TestHost, busybox_tar, run, wait_until};
+use crate::support::{CommandOutput, TestHost, busybox_tar, postgres, run, wait_until};
 
 /// Runs in new mount and PID namespaces, so that what dockerd and containerd write to fixed paths stays private, and
 /// nothing outlives them.
@@ -30,23 +30,6 @@ const CLIENT_SCRIPT: &str = r#"#!/bin/sh
 export DOCKER_HOST="unix://$(dirname "$(dirname "$0")")/docker.sock"
 if [ "$1" = compose ]; then shift; exec /usr/bin/docker-compose "$@"; fi
 exec /usr/bin/docker "$@"
-"#;
-
-/// Packs Debian's PostgreSQL with busybox into a root file system that behaves like the official image.
-const POSTGRES_SCRIPT: &str = r#"
-mkdir postgres && cd postgres && tar -xf ../busybox.tar
-version=$(ls /usr/lib/postgresql | tail -1) && home=/usr/lib/postgresql/$version
-files=$(echo $home/bin/postgres $home/bin/initdb $home/bin/psql $home/bin/pg_isready $home/lib/plpgsql.so $home/lib/dict_snowball.so)
-libraries=$(for file in $files; do ldd $file; done | grep -o '/[^ ]*' | sort -u)
-cp -L --parents $files $libraries .
-cp -r --parents /usr/share/postgresql/$version .
-mkdir -p usr/share/zoneinfo var/lib/postgresql/data var/run/postgresql
-chown 999:999 var/lib/postgresql/data var/run/postgresql
-echo postgres:x:999:999::/var/lib/postgresql:/bin/sh >>etc/passwd
-echo '[ -e $PGDATA/PG_VERSION ] || initdb --no-sync --no-locale -A trust; exec postgres' >start
-tar -cf ../postgres.tar .
-../bin/docker import -c "ENV PATH=/bin:$home/bin PGDATA=/var/lib/postgresql/data" -c 'USER postgres' \
-    -c 'CMD ["sh", "/start"]' ../postgres.tar "$0"
 "#;
 
 pub struct Dockerd {
@@ -85,7 +68,8 @@ impl Dockerd {
     }
 
     pub fn import_postgres(&self, name: &str) {
-        run(self.command("sh").args(["-ec", POSTGRES_SCRIPT, name])).ok();
+        let arguments = postgres::import_arguments(&self.root, name);
+        self.run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).ok();
     }
 
     /// Creates a volume, and returns the directory of its files.

@@ -30,6 +30,10 @@ pub fn assert_safe(lab: &TestLab, client: &Client) {
     let acknowledged = client.acknowledged();
     let volume = |node: &&str| lab.path().join("d/lab/lab").join(node).join("volumes/shop_data/_data");
     let holders: Vec<&str> = NODES.into_iter().filter(|node| volume(node).exists()).collect();
+    // During a move, the only complete copy is sealed for a moment, or there is a sealed one besides it.
+    let writable: Vec<&str> =
+        holders.iter().copied().filter(|node| !volume(node).with_file_name("sealed").exists()).collect();
+    let holders = if writable.is_empty() { holders } else { writable };
     assert_eq!(holders.len(), 1, "the database's volume is on {holders:?}");
     let stored: BTreeSet<String> = lines(&volume(&holders[0]).join("rows")).into_iter().collect();
     let lost: Vec<_> = acknowledged.iter().filter(|row| !stored.contains(&row.to_string())).collect();
@@ -41,6 +45,13 @@ pub fn assert_safe(lab: &TestLab, client: &Client) {
         let processes: BTreeSet<&String> = turns.iter().collect();
         assert_eq!(turns.len(), processes.len(), "{name} ran twice at once: {processes:?}");
     }
+}
+
+/// Checks that a restored copy of the database's volume has these rows.
+pub fn assert_restored(lab: &TestLab, name: &str, rows: &[impl ToString]) {
+    let file = |node: &str| lab.path().join("d/lab/lab").join(node).join("volumes").join(name).join("_data/rows");
+    let stored: BTreeSet<String> = NODES.into_iter().flat_map(|node| lines(&file(node))).collect();
+    assert!(!stored.is_empty() && rows.iter().all(|row| stored.contains(&row.to_string())), "the backup lacks rows");
 }
 
 /// Returns the nodes on which the managers report running tasks of a service, one entry for each task.

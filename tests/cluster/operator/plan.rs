@@ -31,6 +31,8 @@ pub enum Step {
     Job(Target),
     BackupJob,
     BackupContainer(Target),
+    BackUpAndRestore,
+    MoveDatabase(Target),
     RestartDaemon(Target),
     StopDaemon(Target),
     PowerCut(Target),
@@ -63,7 +65,7 @@ pub fn round(rng: &mut Rng) -> Vec<Step> {
 }
 
 fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {
-    match rng.u8(..9) {
+    match rng.u8(..12) {
         0 => vec![Step::Up { on: manager(rng) }],
         1 => vec![Step::Scale(rng.usize(1..=4))],
         2 => vec![Step::Drain(target), Step::WaitSeconds(rng.u64(..4)), Step::Prune(target)],
@@ -72,6 +74,8 @@ fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {
         5 => vec![Step::BackupJob],
         6 => vec![Step::BackupContainer(target)],
         7 => vec![Step::PullEverywhere],
+        8 => vec![Step::BackUpAndRestore],
+        9 | 10 => vec![Step::MoveDatabase(target)],
         _ => vec![Step::Rejoin(WORKERS[rng.usize(..WORKERS.len())])],
     }
 }

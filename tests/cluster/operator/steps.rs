@@ -23,7 +23,7 @@ pub struct Operator<'a> {
     client: &'a Client,
     last_release: u32,
     good_releases: Vec<u32>,
-    /// How many jobs were submitted, successfully or not.
+    /// How many jobs and restores were requested, successfully or not.
     submissions: u32,
     round: Round,
 }
@@ -35,6 +35,7 @@ struct Round {
     homes: BTreeMap<&'static str, &'static str>,
     database_runs: usize,
     has_faults: bool,
+    has_moves: bool,
     off: BTreeSet<&'static str>,
     drained: BTreeSet<&'static str>,
     /// The nodes whose containers had a reason to stop.
@@ -50,6 +51,9 @@ impl<'a> Operator<'a> {
         let mut operator =
             Self { lab, client, last_release: 1, good_releases: vec![1], submissions: 0, round: Round::default() };
         operator.up(MANAGERS[0], 1, Quality::Good).ok();
+        operator
+            .manage(&["backup", "target", "add", "offsite", &lab.path().join("offsite").display().to_string()])
+            .ok();
         operator.wait_for(|| checks::converged(lab, &[]));
         operator.begin_round();
         operator
@@ -72,6 +76,9 @@ impl<'a> Operator<'a> {
             Step::BackupJob => (self.submit(&["-v", "shop_data:/data:ro"], &["/trace/check-volume", "a job"]), false),
             // It is refused on nodes that do not have the volume.
             Step::BackupContainer(target) => (self.backup_container(self.node(target)), true),
+            // They are refused while a job starts or uses the volume.
+            Step::BackUpAndRestore => (self.back_up_and_restore(), true),
+            Step::MoveDatabase(target) => (self.move_database(self.node(target)), true),
             Step::Rejoin(node) => (self.rejoin(node), false),
             Step::WaitSeconds(seconds) => {
                 thread::sleep(Duration::from_secs(seconds));
@@ -124,6 +131,9 @@ impl<'a> Operator<'a> {
         self.reconnect();
         for node in std::mem::take(&mut self.round.drained) {
             self.wait_for(|| succeeded(self.manage(&["node", "update", "--availability", "active", node])));
+        }
+        if self.round.has_moves {
+            self.wait_for(|| self.database_has_settled());
         }
         self.wait_for(|| checks::converged(self.lab, &self.round.jobs));
         if !self.round.interrupted.contains(self.round.homes["db"]) {
@@ -253,6 +263,33 @@ impl<'a> Operator<'a> {
         let done = self.manage(&[&submit, flags, &["busybox", "sh"], script].concat());
         self.round.jobs.extend((done.code == 0).then(|| done.stdout.trim().to_owned()));
         done
+    }
+
+    fn move_database(&mut self, node: &'static str) -> CommandOutput {
+        self.round.has_moves = true;
+        self.round.interrupted.insert(self.round.homes["db"]);
+        self.manage(&["volume", "move", "shop_data", node])
+    }
+
+    /// A move goes on after its command was interrupted.
+    fn database_has_settled(&self) -> Result<(), String> {
+        let node = checks::reported_nodes(self.lab, "db").pop().ok_or("the database does not run")?;
+        let why = self.manage(&["volume", "move", "shop_data", &node]).stderr;
+        if why.contains("there already") { Ok(()) } else { Err(why) }
+    }
+
+    fn back_up_and_restore(&mut self) -> CommandOutput {
+        let (rows, stored) = (self.client.acknowledged(), self.manage(&["backup", "run", "shop_data"]));
+        if stored.code != 0 {
+            return stored;
+        }
+        self.submissions += 1;
+        let name = format!("copy{}", self.submissions);
+        let restored = self.manage(&["backup", "restore", "shop_data", "--as", &name]);
+        if restored.code == 0 {
+            checks::assert_restored(self.lab, &name, &rows);
+        }
+        restored
     }
 
     fn backup_container(&self, node: &str) -> CommandOutput {

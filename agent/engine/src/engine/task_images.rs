@@ -57,6 +57,7 @@ impl Engine {
     async fn make_room(&self, needs_room: impl Fn() -> bool) -> bool {
         let is_due = self.inner.options.image_keep_free.is_some() && needs_room();
         let Some(cluster) = self.inner.cluster_data().filter(|_| is_due) else { return false };
+        let _alone = self.inner.making_room.lock().await;
         // List the images before asking the managers, so that one that arrives meanwhile is not a candidate.
         let images = self.images().clone();
         let candidates = blocking(move || images.cached()).await;

@@ -3,8 +3,13 @@
 //!
 //! [`measure`] finds the size, [`copy_tree`] copies, and [`verify_tree`] compares the copy with its source. Containers
 //! control the source, so it is walked by descriptors and links are never followed. It is only read.
+//!
+//! [`TreeSender`] copies a tree that is in use, in several passes, each of which sends only the blocks that have changed.
 
+mod message;
 mod node;
+mod receive;
+mod send;
 mod verify;
 mod workers;
 mod write;
@@ -20,7 +25,7 @@ use std::{
 use rustix::fs::FileType;
 
 use self::node::Node;
-pub use self::{verify::verify_tree, write::copy_tree};
+pub use self::{receive::receive_tree, send::TreeSender, verify::verify_tree, write::copy_tree};
 
 /// The maximum depth of a tree. Each level holds two descriptors.
 const MAX_DEPTH: usize = 400;
@@ -39,6 +44,9 @@ pub enum CopyError {
         #[source]
         source: io::Error,
     },
+    /// The stream between the sender and the receiver has failed.
+    #[error("the transfer was interrupted")]
+    Stream(#[source] io::Error),
     /// The copy is not equal to its source.
     #[error("the copy of {} differs in its {property}; stop what writes to it and copy it again", path.display())]
     Differs {
@@ -88,7 +96,8 @@ impl CopyProgress {
         self.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_total(&self, bytes: u64) {
+    /// Sets the number of bytes that are to be copied.
+    pub fn set_total(&self, bytes: u64) {
         self.total.store(bytes, Ordering::Relaxed);
     }
 
@@ -156,3 +165,6 @@ fn add_directory(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod passes_tests;

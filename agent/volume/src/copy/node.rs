@@ -15,11 +15,11 @@ use std::{
 
 use rustix::{
     fs::{
-        AtFlags, Dir, FileType, Gid, Mode, OFlags, SeekFrom, Statx, StatxFlags, StatxTimestamp, Timespec, Timestamps,
-        Uid, XattrFlags,
+        AtFlags, Dir, FileType, Gid, Mode, OFlags, SeekFrom, Statx, StatxFlags, Timespec, Timestamps, Uid, XattrFlags,
     },
     io::Errno,
 };
+use serde::{Deserialize, Serialize};
 
 use super::{CopyError, MAX_DEPTH, failed};
 
@@ -31,6 +31,23 @@ const MAX_XATTR_BYTES: usize = 64 << 10;
 
 /// The device's major and minor number, and the inode's number.
 pub(super) type InodeId = (u32, u32, u64);
+
+/// All that a file has besides its content.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Attributes {
+    owner: u32,
+    group: u32,
+    mode: u16,
+    /// Of the last access and of the last modification, in seconds and nanoseconds.
+    times: [(i64, u32); 2],
+    xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Attributes {
+    pub fn kind(&self) -> FileType {
+        FileType::from_raw_mode(self.mode.into())
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(super) enum Node<'a> {
@@ -71,30 +88,58 @@ impl Node<'_> {
 
     /// Gives this file the owner, attributes, mode and times of `source`. Its content must be complete.
     pub fn take_attributes(self, source: Node<'_>, stat: &Statx, path: &Path) -> Result<(), CopyError> {
+        self.set_attributes(&source.attributes(stat).map_err(failed("read the extended attributes of", path))?, path)
+    }
+
+    /// `stat` describes this file.
+    pub fn attributes(self, stat: &Statx) -> io::Result<Attributes> {
+        let times = [stat.stx_atime, stat.stx_mtime].map(|time| (time.tv_sec, time.tv_nsec));
+        Ok(Attributes {
+            owner: stat.stx_uid,
+            group: stat.stx_gid,
+            mode: stat.stx_mode,
+            times,
+            xattrs: self.xattrs()?.into_iter().collect(),
+        })
+    }
+
+    /// Removes the extended attributes of an earlier pass, and the ACLs that a new file has inherited.
+    pub fn remove_xattrs(self) -> io::Result<()> {
+        for key in self.xattrs()?.into_keys() {
+            match self {
+                Self::Open(fd) => rustix::fs::fremovexattr(fd, key),
+                Self::Named(dir, name) => rustix::fs::lremovexattr(proc_path(dir, name), key),
+            }?;
+        }
+        Ok(())
+    }
+
+    pub fn set_attributes(self, attributes: &Attributes, path: &Path) -> Result<(), CopyError> {
         // The owner comes first, because changing it clears the setuid bit and the capabilities.
-        let (owner, group) = (Some(Uid::from_raw(stat.stx_uid)), Some(Gid::from_raw(stat.stx_gid)));
+        let (owner, group) = (Some(Uid::from_raw(attributes.owner)), Some(Gid::from_raw(attributes.group)));
         match self {
             Self::Open(fd) => rustix::fs::fchown(fd, owner, group),
             Self::Named(dir, name) => rustix::fs::chownat(dir, name, owner, group, AtFlags::SYMLINK_NOFOLLOW),
         }
         .map_err(failed("copy the owner of", path))?;
-        for (key, value) in source.xattrs().map_err(failed("read the extended attributes of", path))? {
+        for (key, value) in &attributes.xattrs {
             let (key, flags) = (key.as_slice(), XattrFlags::empty());
             match self {
-                Self::Open(fd) => rustix::fs::fsetxattr(fd, key, &value, flags),
-                Self::Named(dir, name) => rustix::fs::lsetxattr(proc_path(dir, name), key, &value, flags),
+                Self::Open(fd) => rustix::fs::fsetxattr(fd, key, value, flags),
+                Self::Named(dir, name) => rustix::fs::lsetxattr(proc_path(dir, name), key, value, flags),
             }
             .map_err(failed("copy the extended attributes of", path))?;
         }
-        let mode = Mode::from_raw_mode(stat.stx_mode.into());
+        let mode = Mode::from_raw_mode(attributes.mode.into());
         match self {
             Self::Open(fd) => rustix::fs::fchmod(fd, mode),
-            Self::Named(..) if kind(stat) == FileType::Symlink => Ok(()),
+            Self::Named(..) if attributes.kind() == FileType::Symlink => Ok(()),
             Self::Named(dir, name) => rustix::fs::chmodat(dir, name, mode, AtFlags::empty()),
         }
         .map_err(failed("copy the mode of", path))?;
-        let time = |time: StatxTimestamp| Timespec { tv_sec: time.tv_sec, tv_nsec: time.tv_nsec.into() };
-        let times = Timestamps { last_access: time(stat.stx_atime), last_modification: time(stat.stx_mtime) };
+        let [last_access, last_modification] =
+            attributes.times.map(|(tv_sec, nanos)| Timespec { tv_sec, tv_nsec: nanos.into() });
+        let times = Timestamps { last_access, last_modification };
         match self {
             Self::Open(fd) => rustix::fs::futimens(fd, &times),
             Self::Named(dir, name) => rustix::fs::utimensat(dir, name, &times, AtFlags::SYMLINK_NOFOLLOW),

@@ -18,10 +18,8 @@ pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
     }
     let since = args.since.as_deref().map(|text| time::parse("since", text)).transpose()?;
     let until = args.until.as_deref().map(|text| time::parse("until", text)).transpose()?;
-    let container: ContainerInspectResponse = match cx.client.get(path(&args.container, "json")).answer().await {
-        Ok(container) => container,
-        Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
-    };
+    // The log of a task outlives its container.
+    let container = cx.client.get(path(&args.container, "json")).answer::<ContainerInspectResponse>().await.ok();
     let tail = if args.tail.starts_with('-') { "all" } else { &args.tail };
     let response = cx
         .client
@@ -36,12 +34,22 @@ pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
         .query_opt("since", since)
         .query_opt("until", until)
         .send()
-        .await?;
+        .await;
+    let response = match response {
+        Ok(response) => response,
+        Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
+    };
     if response.headers().contains_key(hoist_docker::LOG_TRUNCATED_HEADER) {
         cx.printer
             .warn("the oldest lines were removed by log rotation; to keep more, see --log-opt max-size and max-file");
     }
-    let wire = SessionProtocol::Container { id: String::new(), multiplexed: !container.config.tty };
+    // Before version 1.42 of the API, the content type does not say this.
+    let is_multiplexed =
+        response.headers().get("content-type").is_some_and(|kind| kind == "application/vnd.docker.multiplexed-stream");
+    let wire = SessionProtocol::Container {
+        id: String::new(),
+        multiplexed: container.map_or(is_multiplexed, |container| !container.config.tty),
+    };
     let mut body = response.into_body();
     let mut buffer = BytesMut::new();
     while let Some(frame) = body.frame().await {

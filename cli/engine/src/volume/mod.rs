@@ -1,10 +1,13 @@
 //! Commands for volumes.
 
+pub mod archive;
+pub mod backup;
 pub mod create;
 pub mod inspect;
 pub mod ls;
 pub mod prune;
 pub mod rm;
+pub mod transfer;
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use hoist_docker::dto::volume::VolumeList;

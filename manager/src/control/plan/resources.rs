@@ -5,13 +5,18 @@ use std::collections::BTreeMap;
 use hoist_proto::{
     id::{NetworkId, VolumeId},
     label::CONFIG_HASH,
-    spec::{ClusterNetwork, ClusterVolume, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind},
+    protocol::Protocol,
+    spec::{
+        BackupPolicy, ClusterNetwork, ClusterVolume, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind,
+    },
 };
 
+use hoist_compose::model::hoist_keys::is_volume_setting;
 use hoist_store::Tables;
 
 use super::ProjectPlanner;
 use crate::control::ControlError;
+use crate::protocol_version;
 
 /// Plans the networks; returns the record's id for each key.
 pub(super) fn networks(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
@@ -148,6 +153,19 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
     let desired = planner.desired;
     for wanted in &desired.volumes {
         let name = &wanted.spec.name;
+        if wanted.spec.labels.keys().any(|label| is_volume_setting(label)) {
+            let what = format!("volume {name} has x-hoist-move or x-hoist-backup, which");
+            protocol_version::require(planner.tables, Protocol::MOVES_AND_BACKUPS, &what)
+                .map_err(ControlError::Precondition)?;
+        }
+        let targets = planner.tables.automation().map(|automation| &automation.backup_targets);
+        if let Ok(BackupPolicy { to: Some(to), .. }) = BackupPolicy::of_labels(&wanted.spec.labels)
+            && targets.is_none_or(|targets| !targets.contains_key(&to))
+        {
+            planner.warn(format!(
+                "volume {name} is not backed up until its target exists: hoist backup target add {to} ADDRESS"
+            ));
+        }
         let there = planner.tables.volumes().named(name).cloned();
         let is_here = wanted.external && !planner.known.lacks(ResourceKind::Volume, name);
         let id = match there {
@@ -207,9 +225,12 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                          remove it to have it recreated"
                     ));
                 }
-                if there.removing {
-                    let mut kept = (*there).clone();
-                    kept.removing = false;
+                let mut kept = ClusterVolume { removing: false, ..(*there).clone() };
+                kept.spec.labels.retain(|label, _| !is_volume_setting(label));
+                kept.spec
+                    .labels
+                    .extend(wanted.spec.labels.clone().into_iter().filter(|(label, _)| is_volume_setting(label)));
+                if kept != *there {
                     planner.planned.writes.volumes.push(kept);
                 }
                 planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");

@@ -1,0 +1,71 @@
+//! Freezes containers for a moment, without changing their status. They thaw even if the daemon dies meanwhile.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitCode, Stdio};
+
+use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
+
+use super::Engine;
+use crate::ContainerStatus;
+use crate::Result;
+
+/// The name under which the binary waits for the end of its input, and then thaws the cgroups in its arguments.
+const THAW_HELPER_NAME: &str = "hoist-thaw";
+
+/// Containers that stay frozen until this is dropped.
+#[derive(Debug)]
+pub struct FrozenContainers {
+    cgroups: Vec<String>,
+    helper: Child,
+}
+
+fn open(path: &str) -> std::result::Result<Cgroup, CgroupError> {
+    Cgroup::open(&CgroupPath::new(path)?)
+}
+
+fn thaw(path: &str) {
+    // A container that has exited has no cgroup.
+    let _ = open(path).and_then(|cgroup| cgroup.thaw());
+}
+
+impl Drop for FrozenContainers {
+    fn drop(&mut self) {
+        self.cgroups.iter().for_each(|path| thaw(path));
+        let _ = self.helper.kill();
+        let _ = self.helper.wait();
+    }
+}
+
+impl Engine {
+    /// Freezes those of the containers that are not paused already. Blocks.
+    ///
+    /// # Errors
+    /// Fails if one cannot be frozen; none is then.
+    pub fn freeze(&self, ids: impl IntoIterator<Item = String>) -> Result<FrozenContainers> {
+        let handles = ids.into_iter().map(|id| self.inner.registry.find(&id)).collect::<Result<Vec<_>>>()?;
+        let unpaused = handles.iter().filter(|handle| handle.status() != ContainerStatus::Paused);
+        let cgroups: Vec<String> = unpaused.map(|handle| self.inner.cgroup_path(&handle.record())).collect();
+        let mut helper = Command::new("/proc/self/exe");
+        helper.arg0(THAW_HELPER_NAME).args(&cgroups).process_group(0);
+        let frozen = FrozenContainers {
+            helper: helper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?,
+            cgroups,
+        };
+        frozen.cgroups.iter().try_for_each(|path| open(path)?.freeze())?;
+        Ok(frozen)
+    }
+}
+
+/// Runs as the helper if the binary was started under its name.
+pub fn run_thaw_helper_if_invoked() -> Option<ExitCode> {
+    let mut arguments = std::env::args_os();
+    if arguments.next().as_deref() != Some(OsStr::new(THAW_HELPER_NAME)) {
+        return None;
+    }
+    // The input ends when the daemon does.
+    let _ = io::copy(&mut io::stdin(), &mut io::sink());
+    arguments.for_each(|path| thaw(&path.to_string_lossy()));
+    Some(ExitCode::SUCCESS)
+}

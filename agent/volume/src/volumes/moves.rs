@@ -1,0 +1,200 @@
+//! This node's steps in the move of volumes. Each can be repeated, and what a later step relies on is on the disk.
+//!
+//! The source sends, seals its copy so that no container can mount it, sends the rest, and finally retires it. The target
+//! receives, keeps the complete copy under a hidden name, and activates it once the cluster has switched.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    io::{Read, Write},
+    path::PathBuf,
+    sync::{Arc, MutexGuard, PoisonError},
+};
+
+use hoist_proto::spec::VolumeSpec;
+use hoist_toolbox::{AtomicWrite, json};
+
+use super::{
+    StagingDirectory, VOLUME_DATA_DIR, VOLUME_RECORD_FILE, VolumeStore, import::check_fillable, new_volume, valid_name,
+    write,
+};
+use crate::{COPY_FINGERPRINT_LABEL, CopyProgress, Error, TreeSender, model::VolumeRecord, receive_tree};
+
+/// The file in a volume's directory that makes it unmountable. It has the id of the move.
+const SEAL_FILE: &str = "sealed";
+/// The suffix of the directory with the complete copies of a move.
+const ARRIVED_SUFFIX: &str = ".arrived";
+
+#[derive(Default)]
+pub(super) struct MovesInProgress {
+    /// By the id of the move and the name of the volume.
+    senders: HashMap<(String, String), TreeSender>,
+    receivers: HashMap<String, Arc<StagingDirectory>>,
+    /// A request of a former leader may arrive after its move was given up.
+    abandoned: HashSet<String>,
+}
+
+impl VolumeStore {
+    fn moves(&self, id: &str) -> Result<MutexGuard<'_, MovesInProgress>, Error> {
+        let moves = self.inner.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        if moves.abandoned.contains(valid_name(id)?) { Err(Error::MoveLost) } else { Ok(moves) }
+    }
+
+    fn seal_path(&self, name: &str) -> PathBuf {
+        self.inner.root.join(name).join(SEAL_FILE)
+    }
+
+    fn is_sealed_by(&self, id: &str, name: &str) -> bool {
+        valid_name(name).is_ok() && std::fs::read(self.seal_path(name)).is_ok_and(|sealer| sealer == id.as_bytes())
+    }
+
+    fn arrived_path(&self, id: &str) -> Result<PathBuf, Error> {
+        Ok(self.inner.root.join(format!(".{}{ARRIVED_SUFFIX}", valid_name(id)?)))
+    }
+
+    pub(super) fn check_not_sealed(&self, name: &str) -> Result<(), Error> {
+        let marker = self.seal_path(name);
+        if marker.exists() { Err(Error::Sealed { name: name.to_owned(), marker }) } else { Ok(()) }
+    }
+
+    /// Checks that a volume of this name can arrive here.
+    ///
+    /// # Errors
+    /// Fails if there is one with files or users.
+    pub fn check_can_arrive(&self, name: &str) -> Result<(), Error> {
+        self.entries().get(name).map_or(Ok(()), check_fillable).and_then(|()| self.check_not_sealed(name))
+    }
+
+    /// Sends a pass. It is the last one if the volume is sealed.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be read, or the earlier passes are forgotten.
+    pub fn send_pass(&self, id: &str, name: &str, is_first: bool, stream: &mut dyn Write) -> Result<(), Error> {
+        let key = (id.to_owned(), name.to_owned());
+        let earlier = self.moves(id)?.senders.remove(&key);
+        let mut sender = if is_first { TreeSender::default() } else { earlier.ok_or(Error::MoveLost)? };
+        sender.send(
+            &self.inspect_stored(name)?.mountpoint,
+            stream,
+            self.is_sealed_by(id, name),
+            &CopyProgress::default(),
+        )?;
+        self.moves(id)?.senders.insert(key, sender);
+        Ok(())
+    }
+
+    /// Receives a pass, and writes it to the disk.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be written, or the earlier passes are gone.
+    pub fn receive_pass(&self, id: &str, name: &str, is_first: bool, stream: &mut dyn Read) -> Result<(), Error> {
+        let staging = {
+            let mut moves = self.moves(id)?;
+            if is_first && !moves.receivers.contains_key(id) {
+                moves.receivers.insert(id.to_owned(), Arc::new(self.staging()?));
+            }
+            moves.receivers.get(id).cloned().ok_or(Error::MoveLost)?
+        };
+        let data = staging.path().join(valid_name(name)?).join(VOLUME_DATA_DIR);
+        if is_first {
+            fs_err::create_dir_all(&data)?;
+        }
+        receive_tree(&data, stream)?;
+        Ok(rustix::fs::syncfs(fs_err::File::open(data)?.file()).map_err(std::io::Error::from)?)
+    }
+
+    /// Makes volumes unmountable, also after a restart.
+    ///
+    /// # Errors
+    /// [`Error::InUse`] if a container has one of them mounted.
+    pub fn seal(&self, id: &str, names: &[String]) -> Result<(), Error> {
+        let (_in_order, entries) = (self.moves(id)?, self.entries());
+        for name in names {
+            entries.get(name).ok_or_else(|| Error::NotFound(name.clone()))?.check_unmounted()?;
+            if !self.is_sealed_by(id, name) {
+                self.check_not_sealed(name)?;
+            }
+            AtomicWrite::PRIVATE.durable(true).write(&self.seal_path(name), id.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Keeps what has been received, also after a restart. `volumes` has the labels of each.
+    ///
+    /// # Errors
+    /// Fails if it is gone.
+    pub fn keep_arrived(&self, id: &str, volumes: BTreeMap<String, BTreeMap<String, String>>) -> Result<(), Error> {
+        let mut moves = self.moves(id)?;
+        let staging = moves.receivers.remove(id).ok_or(Error::MoveLost)?;
+        for (name, mut labels) in volumes {
+            let dir = staging.path().join(valid_name(&name)?);
+            fs_err::metadata(dir.join(VOLUME_DATA_DIR))?;
+            labels.insert(COPY_FINGERPRINT_LABEL.to_owned(), id.to_owned());
+            write(&dir, &new_volume(name, VolumeSpec { labels, ..VolumeSpec::default() }))?;
+        }
+        fs_err::rename(staging.path(), self.arrived_path(id)?)?;
+        Ok(fs_err::File::open(&self.inner.root)?.sync_all()?)
+    }
+
+    /// Gives the kept copies their names.
+    ///
+    /// # Errors
+    /// Fails, before it changes anything, if one is gone or its name was taken meanwhile.
+    pub fn activate(&self, id: &str, names: &[String]) -> Result<(), Error> {
+        let (_in_order, arrived) = (self.moves(id)?, self.arrived_path(id)?);
+        let is_active = |name: &&String| {
+            self.inspect(name)
+                .is_ok_and(|volume| volume.labels.get(COPY_FINGERPRINT_LABEL).is_some_and(|mark| mark == id))
+        };
+        let mut volumes = Vec::new();
+        for name in names.iter().filter(|name| !is_active(name)) {
+            let dir = arrived.join(valid_name(name)?);
+            fs_err::metadata(dir.join(VOLUME_DATA_DIR))?;
+            let record: VolumeRecord =
+                json::from_slice(&fs_err::read(dir.join(VOLUME_RECORD_FILE))?).map_err(std::io::Error::from)?;
+            self.check_can_arrive(name)?;
+            volumes.push((
+                dir,
+                crate::Volume { mountpoint: self.inner.root.join(name).join(VOLUME_DATA_DIR), ..record.volume },
+            ));
+        }
+        for (dir, volume) in volumes {
+            self.commit(&dir, volume)?;
+        }
+        let _ = std::fs::remove_dir_all(arrived);
+        Ok(())
+    }
+
+    /// Sets the sealed volumes of a move aside, where they stay for a day.
+    ///
+    /// # Errors
+    /// Fails if they cannot be renamed.
+    pub fn retire(&self, id: &str, names: &[String]) -> Result<(), Error> {
+        self.moves(id)?.senders.retain(|(other, _), _| other != id);
+        let mut entries = self.entries();
+        for name in names.iter().filter(|name| self.is_sealed_by(id, name)) {
+            fs_err::rename(self.inner.root.join(name), self.place_for_replaced(name)?)?;
+            entries.remove(name);
+        }
+        Ok(fs_err::File::open(&self.inner.root)?.sync_all()?)
+    }
+
+    /// Undoes all that a move has done on this node, be it the source or the target, and refuses its later steps.
+    ///
+    /// # Errors
+    /// Fails if a seal cannot be removed.
+    pub fn abandon(&self, id: &str, names: &[String]) -> Result<(), Error> {
+        let arrived = self.arrived_path(id)?;
+        let received = self.moves(id).ok().and_then(|mut moves| {
+            moves.abandoned.insert(id.to_owned());
+            moves.senders.retain(|(other, _), _| other != id);
+            moves.receivers.remove(id)
+        });
+        for name in names.iter().filter(|name| self.is_sealed_by(id, name)) {
+            fs_err::remove_file(self.seal_path(name))?;
+            fs_err::File::open(self.inner.root.join(name))?.sync_all()?;
+        }
+        drop(received);
+        let _ = std::fs::remove_dir_all(arrived);
+        Ok(())
+    }
+}

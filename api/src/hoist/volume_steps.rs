@@ -1,0 +1,361 @@
+//! The steps of moves, backups and restores that the leader asks a node to take.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    io::{self, BufReader, BufWriter},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use axum::{
+    Json,
+    body::Body,
+    extract::{Path, Request, State as With},
+};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use hoist_proto::{
+    id::NodeId,
+    label,
+    spec::{BackupPolicy, BackupTarget, Node, NodeState, VolumeProgress},
+};
+use hoist_toolbox::{blocking, chain, json};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use tokio_util::io::{ReaderStream, SyncIoBridge};
+
+use super::{node_reports::is_own, volume_copies};
+use crate::{
+    ApiState,
+    body::JsonBody,
+    docker::{images::reader, volumes::with_volumes},
+    error::ApiError,
+    params::QueryParams,
+    proxy::fetch::{self, NodeRequestError},
+};
+
+const STREAM_BUFFER_BYTES: usize = 256 << 10;
+const NODE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// What this daemon is doing with volumes.
+#[derive(Debug, Default)]
+pub struct VolumeWork {
+    /// By the name of a volume, or the id of a move.
+    progress: Mutex<HashMap<String, VolumeProgress>>,
+    /// Held by the leader while restic writes to a target, because removing old backups needs it alone.
+    pub(super) restic: tokio::sync::Mutex<()>,
+}
+
+impl VolumeWork {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, VolumeProgress>> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn report(&self, key: &str, state: &str, done: u64, total: u64) {
+        self.all().insert(key.to_owned(), VolumeProgress { state: state.to_owned(), done, total });
+    }
+
+    pub fn progress(&self, key: &str) -> Option<VolumeProgress> {
+        self.all().get(key).cloned()
+    }
+
+    pub fn forget(&self, key: &str) {
+        self.all().remove(key);
+    }
+}
+
+/// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeStep {
+    /// Returns [`VolumeFacts`]; fails if a container has a volume mounted that the cluster cannot stop.
+    Examine {
+        volumes: Vec<String>,
+    },
+    CheckRoom {
+        volumes: Vec<String>,
+        bytes: u64,
+    },
+    Seal {
+        id: String,
+        volumes: Vec<String>,
+    },
+    Keep {
+        id: String,
+        facts: VolumeFacts,
+    },
+    Activate {
+        id: String,
+        volumes: Vec<String>,
+    },
+    Retire {
+        id: String,
+        volumes: Vec<String>,
+    },
+    Abandon {
+        id: String,
+        volumes: Vec<String>,
+    },
+    /// Returns the id of the snapshot.
+    Backup {
+        volume: String,
+        target: BackupTarget,
+        policy: BackupPolicy,
+    },
+    /// Returns where the replaced files are.
+    Restore {
+        volume: String,
+        target: BackupTarget,
+        snapshot: String,
+        may_replace: bool,
+    },
+    Progress {
+        volume: String,
+    },
+    HasRestic,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct VolumeFacts {
+    /// Of all volumes together.
+    pub bytes: u64,
+    /// By the name of the volume.
+    labels: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Why a step was not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum StepError {
+    /// The node has answered with an error.
+    #[error("node {node}: {why}")]
+    Refused { node: String, why: String },
+    /// It may have taken the step all the same.
+    #[error("node {node} does not answer: {why}")]
+    NoAnswer { node: String, why: String },
+}
+
+impl StepError {
+    fn of(node: &Node, error: &NodeRequestError) -> Self {
+        let (node, why) = (node.display_name().to_owned(), chain(error));
+        if matches!(error, NodeRequestError::Refused(_)) {
+            Self::Refused { node, why }
+        } else {
+            Self::NoAnswer { node, why }
+        }
+    }
+
+    fn here(node: &Node, error: ApiError) -> Self {
+        Self::Refused { node: node.display_name().to_owned(), why: error.message }
+    }
+}
+
+/// `POST /hoist/v1/volumes/step`
+pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeStep>) -> Result<Json<Value>, ApiError> {
+    fn value(result: impl Serialize) -> Json<Value> {
+        Json(serde_json::to_value(result).unwrap_or_default())
+    }
+    Ok(match step {
+        VolumeStep::Examine { volumes } => value(examine(&state, volumes).await?),
+        VolumeStep::CheckRoom { volumes, bytes } => {
+            let check = move |store: &hoist_volume::VolumeStore| {
+                volumes.iter().try_for_each(|name| store.check_can_arrive(name))?;
+                store.check_space(&volumes.join(", "), bytes)
+            };
+            with_volumes(&state, check).await.map(value)?
+        }
+        VolumeStep::Seal { id, volumes } => {
+            with_volumes(&state, move |store| store.seal(&id, &volumes)).await.map(value)?
+        }
+        VolumeStep::Keep { id, facts } => {
+            with_volumes(&state, move |store| store.keep_arrived(&id, facts.labels)).await.map(value)?
+        }
+        VolumeStep::Activate { id, volumes } => {
+            with_volumes(&state, move |store| store.activate(&id, &volumes)).await.map(value)?
+        }
+        VolumeStep::Retire { id, volumes } => {
+            with_volumes(&state, move |store| store.retire(&id, &volumes)).await?;
+            expire_replaced_volumes(&state);
+            Json::default()
+        }
+        VolumeStep::Abandon { id, volumes } => {
+            with_volumes(&state, move |store| store.abandon(&id, &volumes)).await.map(value)?
+        }
+        VolumeStep::Backup { volume, target, policy } => {
+            let stored = volume_copies::back_up(&state, &volume, &target, &policy).await;
+            state.volume_work.forget(&volume);
+            value(stored?)
+        }
+        VolumeStep::Restore { volume, target, snapshot, may_replace } => {
+            let replaced = volume_copies::restore(&state, &volume, &target, &snapshot, may_replace).await;
+            state.volume_work.forget(&volume);
+            expire_replaced_volumes(&state);
+            value(replaced?)
+        }
+        VolumeStep::Progress { volume } => value(state.volume_work.progress(&volume)),
+        VolumeStep::HasRestic => value(hoist_backup::is_installed().await),
+    })
+}
+
+async fn examine(state: &ApiState, volumes: Vec<String>) -> Result<VolumeFacts, ApiError> {
+    let mut facts = VolumeFacts::default();
+    for name in volumes {
+        for id in state.engine.volumes().running_users(&name) {
+            let container = state.engine.inspect(&id).await?;
+            if !container.spec.labels.contains_key(label::TASK) || container.spec.labels.contains_key(label::JOB) {
+                return Err(ApiError::conflict(format!(
+                    "container {} has volume {name} mounted, and belongs to no service; stop it first",
+                    container.name
+                )));
+            }
+        }
+        let volume = state.engine.volumes().inspect_stored(&name)?;
+        facts.bytes += with_volumes(state, move |_| Ok(hoist_volume::measure(&volume.mountpoint)?)).await?.bytes;
+        facts.labels.insert(name, volume.labels);
+    }
+    Ok(facts)
+}
+
+/// Removes the copies that moves and restores have replaced, each after a day.
+pub fn expire_replaced_volumes(state: &ApiState) {
+    let store = state.engine.volumes().clone();
+    let expire = async move {
+        loop {
+            let store = store.clone();
+            if !blocking(move || store.remove_old_replaced()).await {
+                break;
+            }
+            tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
+        }
+    };
+    state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(expire));
+}
+
+/// Returns what a blocking function writes, as a body that fails if the function does.
+pub(super) fn body_of(write: impl FnOnce(&mut dyn io::Write) -> Result<(), ApiError> + Send + 'static) -> Body {
+    let (reading, writing) = tokio::io::duplex(STREAM_BUFFER_BYTES);
+    let bridge = SyncIoBridge::new(writing);
+    let writer = tokio::task::spawn_blocking(move || {
+        let mut buffered = BufWriter::with_capacity(STREAM_BUFFER_BYTES, bridge);
+        write(&mut buffered)?;
+        io::Write::flush(&mut buffered).map_err(|error| ApiError::internal(error.to_string()))
+    });
+    let outcome =
+        stream::once(async { writer.await?.map(|()| Bytes::new()).map_err(|error| io::Error::other(error.message)) });
+    let outcome = outcome.inspect_err(|error| tracing::warn!(%error, "cannot send the files of a volume"));
+    Body::from_stream(ReaderStream::with_capacity(reading, STREAM_BUFFER_BYTES).chain(outcome))
+}
+
+fn sent_pass(state: &ApiState, id: String, name: String, is_first: bool) -> Body {
+    let store = state.engine.volumes().clone();
+    body_of(move |stream| Ok(store.send_pass(&id, &name, is_first, stream)?))
+}
+
+async fn receive_pass(state: &ApiState, id: String, name: String, is_first: bool, body: Body) -> Result<(), ApiError> {
+    let mut stream = BufReader::with_capacity(STREAM_BUFFER_BYTES, SyncIoBridge::new(reader(body)));
+    with_volumes(state, move |store| {
+        store.receive_pass(&id, &name, is_first, &mut stream)?;
+        // The sender is ready for the next pass when its stream has ended.
+        Ok(io::copy(&mut stream, &mut io::sink()).map(drop)?)
+    })
+    .await
+}
+
+/// `GET /hoist/v1/volumes/{name}/pass`
+pub async fn send(With(state): With<ApiState>, Path(name): Path<String>, params: QueryParams) -> Body {
+    sent_pass(&state, params.text("move").unwrap_or_default().to_owned(), name, params.flag("first"))
+}
+
+/// `PUT /hoist/v1/volumes/{name}/pass`
+pub async fn receive(
+    With(state): With<ApiState>,
+    Path(name): Path<String>,
+    params: QueryParams,
+    body: Body,
+) -> Result<(), ApiError> {
+    receive_pass(&state, params.text("move").unwrap_or_default().to_owned(), name, params.flag("first"), body).await
+}
+
+fn find_node(state: &ApiState, id: &NodeId) -> Result<Node, StepError> {
+    let found = state.member.control().and_then(|control| control.node(id.as_str()).ok());
+    found
+        .ok_or_else(|| StepError::Refused { node: id.short().to_owned(), why: "it is no longer in the cluster".into() })
+}
+
+/// Returns when a node is down or gone, because a request to it would wait for a long time.
+async fn lost(state: &ApiState, id: &NodeId) -> StepError {
+    loop {
+        tokio::time::sleep(NODE_CHECK_INTERVAL).await;
+        match find_node(state, id) {
+            Ok(node) if node.status.state == NodeState::Down && !is_own(state, &node) => {
+                return StepError::of(&node, &NodeRequestError::NotReady);
+            }
+            Ok(_) => {}
+            Err(error) => return error,
+        }
+    }
+}
+
+/// Makes any node take a step.
+///
+/// # Errors
+/// Fails if the node refuses, or goes down meanwhile.
+pub async fn take_step<T: DeserializeOwned>(
+    state: &ApiState,
+    node: &NodeId,
+    wanted: VolumeStep,
+) -> Result<T, StepError> {
+    let node = find_node(state, node)?;
+    if is_own(state, &node) {
+        let Json(result) = Box::pin(step(With(state.clone()), JsonBody(wanted)))
+            .await
+            .map_err(|error| StepError::here(&node, error))?;
+        return json::from_value(&result).map_err(|error| StepError::of(&node, &error.into()));
+    }
+    tokio::select! {
+        answer = fetch::post(state, &node, "/hoist/v1/volumes/step", &wanted) => answer.map_err(|error| StepError::of(&node, &error)),
+        error = lost(state, &node.id) => Err(error),
+    }
+}
+
+/// Copies a pass of a move from one node to another, through this one: workers may not ask each other for files. `count`
+/// gets the size of each part.
+///
+/// # Errors
+/// Fails if either node does.
+pub async fn copy_pass(
+    state: &ApiState,
+    (from, to): (&NodeId, &NodeId),
+    (id, name): (&str, &str),
+    is_first: bool,
+    count: impl Fn(usize) + Send + 'static,
+) -> Result<(), StepError> {
+    let (source, target) = (find_node(state, from)?, find_node(state, to)?);
+    let path = format!("/hoist/v1/volumes/{name}/pass?move={id}&first={is_first}");
+    let ask = async |node: &Node, method: &str, body: Body| {
+        let request = Request::builder()
+            .method(method)
+            .uri(&path)
+            .body(body)
+            .map_err(|error| StepError::of(node, &error.into()))?;
+        fetch::exchange(state, node, request).await.map_err(|error| StepError::of(node, &error))
+    };
+    let copying = async {
+        let body = match is_own(state, &source) {
+            true => sent_pass(state, id.to_owned(), name.to_owned(), is_first),
+            false => ask(&source, "GET", Body::empty()).await?,
+        };
+        let body = Body::from_stream(body.into_data_stream().inspect_ok(move |part| count(part.len())));
+        match is_own(state, &target) {
+            true => receive_pass(state, id.to_owned(), name.to_owned(), is_first, body)
+                .await
+                .map_err(|error| StepError::here(&target, error)),
+            false => ask(&target, "PUT", body).await.map(drop),
+        }
+    };
+    tokio::select! {
+        copied = copying => copied,
+        error = lost(state, from) => Err(error),
+        error = lost(state, to) => Err(error),
+    }
+}

@@ -1,0 +1,40 @@
+//! `hoist volume move`, and the display of progress that it shares with backups.
+
+use hoist_args::volume::MoveArgs;
+use hoist_cli_base::{
+    CommandResult, Context, Exit,
+    client::{JsonLines, path_segment},
+    failure::Failure,
+    progress::{Mode, ProgressBoard, ProgressStatus},
+};
+use hoist_proto::spec::{VolumeEvent, VolumeProgress};
+
+#[hoist_toolbox::boxed(local)]
+pub async fn move_to_node(cx: &Context, args: MoveArgs) -> CommandResult {
+    let request =
+        cx.client.post(format!("/hoist/v1/volumes/{}/move", path_segment(&args.volume))).query("node", &args.node);
+    follow(cx, "move", &args.volume, request.lines().await?).await
+}
+
+/// Shows the progress of work on a volume, and its outcome.
+pub(super) async fn follow(cx: &Context, title: &str, volume: &str, mut events: JsonLines) -> CommandResult {
+    let (mut board, row) = (ProgressBoard::new(cx.printer, Mode::Auto, title), format!("Volume {volume}"));
+    let outcome = loop {
+        match events.next().await {
+            Ok(Some(VolumeEvent::Progress(VolumeProgress { state, done, total }))) => {
+                board.set(&row, &row, &state, ProgressStatus::Working, (total > 0).then_some((done.min(total), total)));
+            }
+            Ok(Some(VolumeEvent::Done { message })) => break Ok(message),
+            Ok(Some(VolumeEvent::Error { message })) => break Err(Failure::new(message)),
+            Ok(None) | Err(_) => {
+                break Err(Failure::new("lost the connection to the leader before the outcome was known"));
+            }
+        }
+    };
+    let (state, status) =
+        if outcome.is_ok() { ("Done", ProgressStatus::Done) } else { ("Error", ProgressStatus::Failed) };
+    board.set(&row, &row, state, status, None);
+    board.finish();
+    cx.printer.line(outcome?)?;
+    Ok(Exit::OK)
+}

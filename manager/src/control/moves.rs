@@ -1,0 +1,171 @@
+//! The transactions of a volume's move. The crate `hoist-automation` carries out the steps between them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hoist_proto::{
+    id::{NodeId, TaskId},
+    label,
+    protocol::Protocol,
+    spec::{
+        Availability, ClusterVolume, FailedMove, MovePhase, Node, NodeState, ServiceMode, Task, TaskState, VolumeMove,
+    },
+};
+use hoist_scheduler::{TaskRequirements, fits};
+use hoist_store::{Tables, Tx};
+
+use super::{ControlApi, ControlError, notifications::change_automation};
+use crate::{
+    placement::{inventory, moves, volumes::names_of},
+    protocol_version,
+    tasks::{new_task, node_name},
+};
+
+fn tasks_of<'a>(tables: &'a Tables, moving: &'a VolumeMove) -> impl Iterator<Item = &'a Task> {
+    let mounts = |task: &&Task| names_of(tables, task).any(|name| moving.volumes.contains(&name));
+    tables.tasks_on(&moving.from).map(|task| &**task).filter(|task| !task.status.state.is_final()).filter(mounts)
+}
+
+/// Returns the move of a volume to a node, or why there can be none.
+fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, String> {
+    protocol_version::require(tables, Protocol::MOVES_AND_BACKUPS, "moving volumes")?;
+    if moves::move_of(tables, name).is_some() {
+        return Err("its last move is not finished yet".into());
+    }
+    let from =
+        inventory::holders(tables, name).next_back().and_then(|id| tables.nodes().get(id)).ok_or("no node has it")?;
+    if from.id == to.id {
+        return Err("it is there already".into());
+    }
+    for node in [from, to] {
+        if node.status.state != NodeState::Ready || node.description.protocol < Protocol::MOVES_AND_BACKUPS {
+            return Err(format!("node {} is not ready, or has an older version of Hoist", node.display_name()));
+        }
+    }
+    let volumes = moves::group(tables, name, &from.id);
+    for volume in &volumes {
+        if moves::move_of(tables, volume).is_some() {
+            return Err(format!("a move of volume {volume} is not finished yet"));
+        }
+        if let Some(other) = inventory::holders(tables, volume).find(|node| **node != from.id) {
+            return Err(format!(
+                "node {} has a volume {volume} too; remove the one that is not needed",
+                node_name(tables, other)
+            ));
+        }
+        for service in moves::users(tables, volume).filter(|service| !service.spec.labels.contains_key(label::JOB)) {
+            let (spec, task) = (&service.spec, new_task(service, 1, None, TaskId::random()));
+            let is_bound = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
+                || spec.task.files_on.as_ref() == Some(&from.id);
+            if is_bound || to.spec.availability != Availability::Active || !fits(&TaskRequirements::of(&task), to) {
+                return Err(format!("service {} mounts it, and cannot follow it to that node", spec.name));
+            }
+        }
+    }
+    Ok(VolumeMove {
+        volumes: volumes.into_iter().collect(),
+        from: from.id.clone(),
+        to: to.id.clone(),
+        phase: MovePhase::Requested,
+    })
+}
+
+fn set_node(tx: &mut Tx<'_>, moving: &VolumeMove, node: &NodeId) -> Result<(), ControlError> {
+    let ids: Vec<_> = moving.volumes.iter().filter_map(|name| Some(tx.volumes().named(name)?.id.clone())).collect();
+    ids.iter().try_for_each(|id| Ok(tx.modify::<ClusterVolume>(id, |volume| volume.nodes = vec![node.clone()])?))
+}
+
+impl ControlApi {
+    /// Records that a volume is to move to a node, with those that share its tasks. Returns the id of the move.
+    #[hoist_toolbox::boxed]
+    pub async fn request_move(&self, name: &str, node: &str) -> Result<String, ControlError> {
+        let (to, id) = (Arc::new(self.node(node)?), TaskId::random().to_string());
+        let update = self.inner.store.update(|tx| {
+            let refused =
+                |why| ControlError::Refused(format!("cannot move volume {name} to node {}: {why}", to.display_name()));
+            let moving = plan(tx, name, &to).map_err(refused)?;
+            change_automation(tx, |automation| {
+                automation.failed_moves.retain(|volume, _| !moving.volumes.contains(volume));
+                automation.moves.insert(id.clone(), moving);
+            })
+        });
+        update.await?;
+        Ok(id)
+    }
+
+    /// Returns the volumes that are to leave drained nodes, each with the nodes that could take it. Of those that move
+    /// together, there is only the first.
+    pub fn volumes_to_drain(&self) -> Vec<(String, Vec<Node>)> {
+        self.inner.store.view(|tables| {
+            let is_drained =
+                |node: &Node| node.spec.availability == Availability::Drain && node.status.state == NodeState::Ready;
+            let leaving = |volume: &ClusterVolume| {
+                let name = &volume.spec.name;
+                let node = volume.nodes.last().filter(|_| moves::leaves_on_drain(tables, name) && !volume.removing)?;
+                let group: BTreeSet<String> = tables
+                    .nodes()
+                    .get(node)
+                    .filter(|node| is_drained(node))
+                    .map(|_| moves::group(tables, name, node))?;
+                let is_due =
+                    |name: &String| moves::leaves_on_drain(tables, name) && moves::move_of(tables, name).is_none();
+                let takers = tables
+                    .nodes()
+                    .iter()
+                    .filter(|node| node.spec.availability == Availability::Active && plan(tables, name, node).is_ok());
+                (group.first() == Some(name) && group.iter().all(is_due))
+                    .then(|| (name.clone(), takers.map(|node| (**node).clone()).collect()))
+            };
+            tables.volumes().iter().filter_map(|volume| leaving(volume)).collect()
+        })
+    }
+
+    /// Takes a move from one phase to the next, with all that belongs to that; `None` ends it.
+    #[hoist_toolbox::boxed]
+    pub async fn advance_move(
+        &self,
+        id: &str,
+        from: MovePhase,
+        to: Option<MovePhase>,
+        failure: Option<&str>,
+    ) -> Result<(), ControlError> {
+        let update = self.inner.store.update(|tx| {
+            let moving = tx
+                .automation()
+                .and_then(|automation| automation.moves.get(id))
+                .filter(|moving| moving.phase == from)
+                .cloned();
+            let moving = moving.ok_or_else(|| ControlError::Precondition("the move has changed meanwhile".into()))?;
+            match to {
+                Some(MovePhase::Stopping) => {
+                    let users = tasks_of(tx, &moving).filter(|task| task.desired <= TaskState::Running);
+                    let users: Vec<TaskId> = users
+                        .filter(|task| !task.spec.container.labels.contains_key(label::JOB))
+                        .map(|task| task.id.clone())
+                        .collect();
+                    users.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown))?;
+                }
+                Some(MovePhase::Switched) => set_node(tx, &moving, &moving.to)?,
+                Some(MovePhase::Reverting) if from == MovePhase::Switched => set_node(tx, &moving, &moving.from)?,
+                _ => {}
+            }
+            let at = tx.now();
+            change_automation(tx, |automation| {
+                let failed = failure.iter().flat_map(|why| {
+                    moving.volumes.iter().map(|name| (name.clone(), FailedMove { at, why: (*why).to_owned() }))
+                });
+                automation.failed_moves.extend(failed);
+                match to {
+                    Some(phase) => automation.moves.insert(id.to_owned(), VolumeMove { phase, ..moving.clone() }),
+                    None => automation.moves.remove(id),
+                };
+            })
+        });
+        update.await
+    }
+
+    /// Returns whether a task that was told to stop for a move has yet to do so.
+    pub fn has_stopping_users(&self, moving: &VolumeMove) -> bool {
+        self.inner.store.view(|tables| tasks_of(tables, moving).any(|task| task.desired > TaskState::Running))
+    }
+}

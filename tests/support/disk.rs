@@ -1,0 +1,39 @@
+//! File systems of a test's own.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::run;
+
+/// A file system in place of a directory, with its files. It is mounted as long as this value exists.
+pub struct TestDisk(PathBuf);
+
+impl TestDisk {
+    pub fn tmpfs(directory: &Path, size: &str) -> Self {
+        Self::mount(directory, &format!("mount -t tmpfs -o size={size} tmpfs $0"))
+    }
+
+    /// XFS can clone files.
+    pub fn xfs(directory: &Path) -> Self {
+        Self::mount(directory, "truncate -s 4G $0.xfs; mkfs.xfs -q $0.xfs; mount -o loop $0.xfs $0; rm $0.xfs")
+    }
+
+    fn mount(directory: &Path, command: &str) -> Self {
+        let script = format!("mv $0 $0.kept; mkdir $0; {command}; cp -a $0.kept/. $0; rm -r $0.kept");
+        let disk = Self(directory.to_owned());
+        run(Command::new("sh").args(["-ec", &script]).arg(directory)).ok();
+        disk
+    }
+
+    pub fn grow(&self, size: &str) {
+        run(Command::new("mount").args(["-o", &format!("remount,size={size}")]).arg(&self.0)).ok();
+    }
+}
+
+impl Drop for TestDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    }
+}
