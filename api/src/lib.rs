@@ -41,13 +41,11 @@ pub use hoist_docker::dto;
 pub use docker::auth;
 pub use docker::images::users as used_by;
 pub use docker::services::list::status as service_status;
-pub use hoist::backups::back_up;
+pub use hoist::backups::{back_up, end_interrupted_backup};
 pub use hoist::dashboard::DashboardControl;
 pub use hoist::distribution::{fetch_on, with_address};
 pub use hoist::node_reports::{condition_of, cpu_of};
-pub use hoist::volume_steps::{
-    StepError, VolumeFacts, VolumeStep, VolumeWork, copy_pass, expire_replaced_volumes, take_step,
-};
+pub use hoist::volume_steps::{VolumeWork, copy_pass, expire_replaced_volumes, take_step};
 pub use proxy::RemoteExecs;
 pub use routes::router;
 pub use serve::{ApiListener, serve};

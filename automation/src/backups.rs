@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_proto::spec::{BackupPolicy, ClusterVolume, NodeState};
+use hoist_proto::spec::{Automation, BackupPolicy, ClusterVolume, NodeState};
 
 use crate::Leader;
 
@@ -13,6 +13,19 @@ fn has_schedule(volume: &ClusterVolume) -> bool {
 }
 
 pub(crate) async fn run(leader: &Leader) {
+    tokio::join!(keep_schedules(leader), end_interrupted(leader));
+}
+
+async fn end_interrupted(leader: &Leader) {
+    loop {
+        leader.wait_for(|automation: &Automation| automation.stopped_for_backup.is_some()).await;
+        if hoist_api::end_interrupted_backup(&leader.state).await.is_err() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+async fn keep_schedules(leader: &Leader) {
     loop {
         leader.wait_for(has_schedule).await;
         tokio::time::sleep(CHECK_INTERVAL).await;

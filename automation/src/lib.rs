@@ -6,6 +6,7 @@
 //! - `sleep` scales services without requests to zero, and back.
 //! - `certificates` obtains and renews the certificates of routed hosts.
 //! - `moves` takes volumes to other nodes, and `backups` keeps their schedules.
+//! - `checkpoints` copies volumes before an update with `undo_data`, and restores them if it fails.
 //! - `prefetch` downloads the images of jobs while they wait.
 //!
 //! They know nothing of each other. Each waits for a record that needs it, and has no timer until then. What must
@@ -16,6 +17,7 @@
 mod autoscale;
 mod backups;
 mod certificates;
+mod checkpoints;
 mod follow;
 mod moves;
 mod notify;
@@ -44,6 +46,7 @@ pub async fn run(state: ApiState) {
                     sleep::run(&leader),
                     certificates::run(&leader),
                     moves::run(&leader),
+                    checkpoints::run(&leader),
                     backups::run(&leader)
                 )
             };

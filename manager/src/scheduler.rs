@@ -73,7 +73,9 @@ impl SchedulerLoopState {
                 // The data may be on other nodes now.
                 roomier = true;
             } else if let Some((Some(before), Some(after))) = event.of::<Automation>() {
-                if before.moves != after.moves {
+                if (&before.moves, &before.checkpoints, &before.stopped_for_backup)
+                    != (&after.moves, &after.checkpoints, &after.stopped_for_backup)
+                {
                     self.fresh.append(&mut self.followers);
                 }
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {

@@ -71,6 +71,53 @@ fn a_newer_image_is_announced_and_a_broken_one_is_rolled_back() {
     shop.wait_for("m1", RELEASE, "repaired");
 }
 
+/// A release named `broken` or `fragile` migrates its data and exits; the latter passes its check first.
+fn migrating(tag: &str, policy: &str) -> String {
+    format!(
+        "services:
+  web:
+    image: {REGISTRY}/web:{tag}
+    init: true
+    restart: always
+    command: sh -c 'echo $$(cat /release) >>/state/rows; case $$(cat /release) in broken) rm /state/old; exit 3;; fragile) touch /ready; sleep 4; exit 3;; esac; touch /ready /state/old; exec sleep 1000'
+    healthcheck: {{test: test -e /ready, interval: 200ms, retries: 100}}
+    volumes: ['data:/state']
+    x-hoist-update: {policy}
+volumes: {{data: {{}}}}
+"
+    )
+}
+
+#[test]
+fn an_update_that_never_becomes_ready_is_undone_with_its_data() {
+    let (shop, registry) = LabRegistry::with_lab(1, 1);
+    for (tag, release) in [("1.0.0", "good"), ("1.0.1", "broken"), ("2.0.0", "fragile"), ("3.0.0", "better")] {
+        registry.publish(&shop, &format!("web:{tag}"), release, 0);
+    }
+    let rows_after = |state: &str| {
+        shop.wait_for("m1", "service inspect -f '{{.UpdateStatus.State}}' shop_web", state);
+        shop.wait_for("m1", "compose exec -T web ls /ready", "/ready");
+        shop.m1("compose exec -T web cat /state/rows").ok()
+    };
+    let shared = migrating("1.0.0", "{undo_data: true}")
+        .replace("services:", "services:\n  other: {image: busybox, volumes: ['data:/data']}");
+    assert!(shop.up(&shared).fails(1).contains("service shop_other mounts its volume shop_data too"));
+
+    shop.up(&migrating("1.0.0", "{undo_data: true}")).ok();
+    shop.up(&migrating("1.0.0", "{tags: '~1.0', action: apply, undo_data: true}"));
+    assert_eq!(rows_after("rollback_completed"), "good\ngood\n");
+
+    assert!(shop.up(&migrating("2.0.0", "{undo_data: true}")).fails(1).contains("rolled back"));
+    let rows = rows_after("rollback_completed");
+    assert!(
+        rows.starts_with("good\ngood\nfragile\n") && rows.ends_with("good\n"),
+        "it was ready, so its writes stay: {rows}"
+    );
+
+    shop.up(&migrating("3.0.0", "{undo_data: true}")).ok();
+    assert_eq!(rows_after("completed"), rows + "better\n");
+}
+
 #[test]
 fn load_adds_replicas_and_up_keeps_their_number() {
     let shop = ShopLab::new(1, 1);

@@ -87,6 +87,12 @@ fn backups_of_busy_databases_restore_where_files_are_cloned() {
 }
 
 fn host_with_notes(backup: &str) -> TestHost {
+    let host = host_without_target(backup);
+    shell(&host, "hoist backup target add offsite $PWD/offsite >key").ok();
+    host
+}
+
+fn host_without_target(backup: &str) -> TestHost {
     let host = TestHost::new();
     host.busybox();
     let service = "db: {image: busybox, init: true, command: sleep 1000, volumes: ['data:/data']}";
@@ -96,7 +102,6 @@ fn host_with_notes(backup: &str) -> TestHost {
     );
     let warning = shell(&host, "hoist up -d --wait; hoist compose exec -T db sh -c 'echo first >/data/note'").stderr;
     assert!(warning.contains("hoist backup target add offsite"), "{warning}");
-    shell(&host, "hoist backup target add offsite $PWD/offsite >key").ok();
     host
 }
 
@@ -125,6 +130,120 @@ fn a_restore_keeps_what_it_replaces_and_restic_alone_can_do_it() {
     assert_eq!(shell(&host, &format!("hoist backup check >&2; {alone}")).ok(), "third\n");
     shell(&host, "for pack in offsite/data/*/*; do printf damage | dd of=$pack conv=notrunc; done").ok();
     shell(&host, "hoist backup check").fails(1);
+}
+
+/// Backs up to an address, and restores with Hoist and with restic alone, which knows it as `repository`.
+fn remote_target_works(host: &TestHost, variables: &str, address: &str, repository: &str) {
+    let script = format!(
+        "export {variables}; hoist backup target add offsite {address} >key
+        {{ hoist backup run shop_data; hoist backup check; hoist backup restore shop_data --as copy
+        restic -r {repository} -p key check --read-data
+        restic -r {repository} -p key restore latest --tag volume=shop_data --target out; }} >&2
+        cat out/_data/note; hoist run --rm -v copy:/data busybox cat /data/note"
+    );
+    assert_eq!(shell(host, &script).ok(), "first\nfirst\n");
+}
+
+#[test]
+fn backups_go_to_an_ssh_server() {
+    let mut host = host_without_target("{to: offsite}");
+    let path = host.path().display().to_string();
+    shell(&host, "ssh-keygen -q -t ed25519 -N '' -f id").ok();
+    host.write("sshd", &format!("HostKey {path}/id\nAuthorizedKeysFile {path}/id.pub\nStrictModes no\nPidFile none\nUsePAM yes\nSubsystem sftp internal-sftp\n"));
+    // sshd needs an empty directory in /run, which only it gets to see.
+    let sshd = format!("mount -t tmpfs run /run && mkdir /run/sshd && exec /usr/sbin/sshd -D -f {path}/sshd");
+    host.serve(&["unshare", "--mount", "sh", "-c", &sshd], 22);
+    host.replace_program("ssh", &format!("exec /usr/bin/ssh -F none -i {path}/id -o StrictHostKeyChecking=no -o UserKnownHostsFile={path}/hosts \"$@\""));
+    remote_target_works(
+        &host,
+        "PATH=$PWD/stand-ins:$PATH",
+        &format!("ssh://root@127.0.0.1{path}/offsite"),
+        &format!("sftp:root@127.0.0.1:{path}/offsite"),
+    );
+}
+
+#[test]
+#[ignore = "needs SeaweedFS: tests/run --s3"]
+fn backups_go_to_an_object_store() {
+    let mut host = host_without_target("{to: offsite}");
+    let identity = serde_json::json!({"name": "lab", "credentials": [{"accessKey": "lab", "secretKey": "secret"}], "actions": ["Admin", "Read", "Write", "List"]});
+    host.write("s3.json", &serde_json::json!({ "identities": [identity] }).to_string());
+    host.serve(
+        &[
+            "weed",
+            "server",
+            "-dir=.",
+            "-ip=127.0.0.1",
+            "-master.telemetry=false",
+            "-master.volumeSizeLimitMB=16",
+            "-s3",
+            "-s3.config=s3.json",
+        ],
+        8333,
+    );
+    let address = "s3+http://127.0.0.1:8333/backups";
+    shell(
+        &host,
+        &format!("AWS_ACCESS_KEY_ID=lab AWS_SECRET_ACCESS_KEY=wrong hoist backup target add offsite {address}"),
+    )
+    .fails(1);
+    remote_target_works(
+        &host,
+        "AWS_ACCESS_KEY_ID=lab AWS_SECRET_ACCESS_KEY=secret",
+        address,
+        "s3:http://127.0.0.1:8333/backups",
+    );
+}
+
+#[test]
+fn a_service_can_be_stopped_for_its_backup() {
+    let host = TestHost::new();
+    host.busybox();
+    let command = "sh -c 'trap \"echo closed >/data/note; exit\" TERM; echo open >/data/note; sleep 1000 & wait'";
+    let service = format!("db:\n    image: busybox\n    command: {command}\n    volumes: ['data:/data']");
+    host.write(
+        "compose.yaml",
+        &format!(
+            "name: shop\nservices:\n  {service}\nvolumes:\n  data: {{x-hoist-backup: {{to: offsite, mode: stop}}}}\n"
+        ),
+    );
+    let is_open = || shell(&host, "hoist compose exec -T db cat /data/note").stdout == "open\n";
+    shell(&host, "hoist backup target add offsite $PWD/offsite; hoist up -d --wait").ok();
+    assert!(until(is_open));
+    shell(&host, "hoist backup run shop_data; hoist backup restore shop_data --as copy").ok();
+    assert_eq!(shell(&host, "hoist run --rm -v copy:/data busybox cat /data/note").ok(), "closed\n");
+    assert!(until(is_open));
+}
+
+#[test]
+fn labels_of_a_plain_volume_choose_its_target() {
+    let host = TestHost::new();
+    assert!(
+        shell(&host, "hoist volume create --label hoist.backup.keep.daily=7 plain").fails(1).contains("to is required")
+    );
+    shell(&host, "for name in near far; do hoist backup target add $name $PWD/$name; done").ok();
+    shell(&host, "hoist volume create --label hoist.backup.to=far plain").ok();
+    assert!(until(|| shell(&host, "hoist backup run plain").code == 0));
+    assert_eq!(shell(&host, "hoist backup ls --format '{{.Volume}} {{.Target}}'").ok(), "plain far\n");
+}
+
+#[test]
+fn containers_thaw_if_the_daemon_dies_during_a_backup() {
+    let mut host = host_with_notes("{to: offsite}");
+    // Files that have just changed are read again while the container is frozen.
+    shell(&host, "hoist compose exec -T db dd if=/dev/urandom of=/data/large bs=1M count=64").ok();
+    shell(&host, "hoist compose exec -d db sh -c 'while :; do echo >>/data/large; sleep 0.01; done'").ok();
+    let size = |host: &TestHost| fs::metadata(host.data_root().join("volumes/shop_data/_data/large")).unwrap().len();
+    let daemon = host.daemon_pid();
+    let script = format!(
+        "timeout 100 sh -c 'while hoist backup run shop_data; do :; done' >/dev/null 2>&1 &
+        timeout 100 sh -c 'until pgrep -P {daemon} -f ^hoist-thaw; do :; done'; kill -KILL {daemon}"
+    );
+    shell(&host, &script).ok();
+    let before = size(&host);
+    assert!(until(|| size(&host) > before + 5));
+    host.kill_daemon();
+    host.start_daemon();
 }
 
 #[test]

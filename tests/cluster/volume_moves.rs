@@ -170,6 +170,7 @@ volumes: {data: {}, other: {}}
     let compare = format!("rsync -aHAXScni --delete {source}/.replaced/*-shop_other/_data/ {target}/shop_other/_data/");
     assert_eq!(shop.shell("m1", &compare).ok(), "");
     assert_eq!(shop.at("w1", "volume ls -q").ok(), "");
+    assert!(shop.at("w1", "system df --format '{{.Type}} {{.TotalCount}}'").ok().ends_with("Replaced Volumes 2\n"));
 
     shop.m1("volume move shop_other w1").ok();
     assert!(until(|| trace(&shop, "counts").len() == 5));

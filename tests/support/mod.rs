@@ -169,6 +169,22 @@ impl TestHost {
         std::os::unix::fs::symlink("/bin/false", self.stand_ins().join("criu")).expect("the link can be made");
     }
 
+    /// Makes the daemon find a shell script in place of a program.
+    pub fn replace_program(&self, name: &str, script: &str) {
+        let path = self.write(&format!("stand-ins/{name}"), &format!("#!/bin/sh\n{script}\n"));
+        fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("the mode can be set");
+    }
+
+    /// Starts a server that is killed with the host, and waits until it listens on a port.
+    pub fn serve(&mut self, command: &[&str], port: u16) {
+        let server = self.command(command[0]).args(&command[1..]).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        self.servers.push(server.expect("the server starts"));
+        assert!(
+            wait_until(|| !self.other("ss", &["-Hltn", &format!("sport = {port}")]).ok().is_empty()),
+            "{command:?}"
+        );
+    }
+
     /// Kills the daemon and starts it with other flags.
     pub fn restart_with(&mut self, flags: &[&str]) {
         self.kill_daemon();

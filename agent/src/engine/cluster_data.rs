@@ -1,12 +1,12 @@
 //! Reports this node's volumes to the managers, and queries them about the cluster's volumes and images.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hoist_engine::ClusterData;
 use hoist_proto::{
     label::TASK_SERVICE,
-    spec::{ContainerSpec, FileContent, Mount, ResourcesInUse},
+    spec::{ContainerSpec, FileContent, Mount, ResourcesInUse, VolumeSpec},
     wire::{FindBlobRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
@@ -31,11 +31,18 @@ impl EngineMachine {
     pub(super) async fn take_inventory(&self) -> Inventory {
         let store = self.inner.engine.volumes().clone();
         let volumes = blocking(move || store.list()).await.into_iter();
-        let volumes = volumes.filter(|volume| !volume.anonymous && volume.options.is_empty());
+        let mut volumes: Vec<_> = volumes.filter(|volume| !volume.anonymous && volume.options.is_empty()).collect();
+        volumes.iter_mut().for_each(|volume| volume.labels.retain(|label, _| VolumeSpec::is_setting(label)));
+        let settings: BTreeMap<_, _> = volumes
+            .iter()
+            .filter(|volume| !volume.labels.is_empty())
+            .map(|volume| (&volume.name, &volume.labels))
+            .collect();
         let routes = self.inner.engine.networks().host_routes().await.unwrap_or_default();
         let routes = routes.iter().filter(|route| !route.is_ipv6()).take(MAX_ROUTES);
         Inventory {
-            volumes: volumes.map(|volume| volume.name).collect(),
+            volume_settings: serde_json::to_vec(&settings).unwrap_or_default(),
+            volumes: volumes.into_iter().map(|volume| volume.name).collect(),
             routes: routes.map(ToString::to_string).collect(),
         }
     }

@@ -1,5 +1,6 @@
 //! The public API for volumes.
 
+mod checkpoints;
 mod import;
 mod moves;
 mod staging;

@@ -10,6 +10,7 @@ use hoist_proto::clock::Timestamp;
 use super::{containers::list::sized_summary, images, volumes};
 use crate::{
     ApiState,
+    docker::volumes::with_volumes,
     dto::{
         container::ContainerListEntry as ContainerSummary,
         image::ImageListEntry as ImageLine,
@@ -60,6 +61,7 @@ pub async fn usage(
             answer.volumes = Some(lines.clone());
         }
         answer.volume_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
+        answer.replaced_volumes = with_volumes(&state, |store| Ok(store.replaced_sizes())).await?;
     }
     if wanted("build-cache") {
         let (lines, sum) = build_cache_usage(&state).await?;

@@ -9,7 +9,7 @@ use axum::{
 };
 use hoist_engine::EventActor;
 use hoist_proto::label;
-use hoist_proto::spec::VolumeSpec;
+use hoist_proto::spec::{BackupPolicy, VolumeMove, VolumeSpec};
 use hoist_volume::{PruneOptions, Volume, VolumeStore};
 
 use crate::{
@@ -66,6 +66,9 @@ pub async fn create(
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request("cluster volumes are not supported"));
     }
+    VolumeMove::is_on_drain(&body.labels).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    BackupPolicy::of_labels(&body.labels)
+        .map_err(|why| ApiError::bad_request(format!("invalid labels {}*: {why}", BackupPolicy::LABEL_PREFIX)))?;
     // Compose creates a project's volumes implicitly.
     if body.labels.contains_key(label::PROJECT)
         && body.driver_opts.is_empty()

@@ -11,17 +11,19 @@ use axum::{
 use futures_util::future::join_all;
 use hoist_backup::Repository;
 use hoist_link::UnlockKey;
+use hoist_manager::control::ControlApi;
 use hoist_proto::{
     id::NodeId,
     spec::{
-        AddedBackupTarget, BackupHistory, BackupSummary, BackupTarget, NewBackupTarget, RestoreOptions, SecretText,
+        AddedBackupTarget, BackupHistory, BackupMode, BackupSummary, BackupTarget, NewBackupTarget, RestoreOptions,
+        SecretText, VolumeFacts, VolumeStep,
     },
 };
 
 use super::{
     volume_copies::{DUMP_TAG, VOLUME_TAG, failure, restic_cache},
     volume_moves::with_progress,
-    volume_steps::{VolumeStep, take_step},
+    volume_steps::take_step,
 };
 use crate::{ApiState, body::JsonBody, error::ApiError, params::QueryParams};
 
@@ -166,8 +168,14 @@ pub async fn back_up(state: &ApiState, volume: &str, to: Option<String>) -> Resu
                 "name a target with --to; hoist backup target ls lists them, and hoist backup target add adds one",
             ));
         };
+        let node = node_of(state, volume)?;
+        if policy.mode == BackupMode::Stop {
+            // Nothing is stopped for a target that cannot be reached.
+            Repository { target: &target, cache: &restic_cache(state) }.unlock().await.map_err(failure)?;
+            stage_while_stopped(state, &control, &node, volume).await?;
+        }
         let step = VolumeStep::Backup { volume: volume.to_owned(), target: target.clone(), policy: policy.clone() };
-        let id: String = take_step(state, &node_of(state, volume)?, step).await.map_err(failure)?;
+        let id: String = take_step(state, &node, step).await.map_err(failure)?;
         if state.member.is_active()
             && let Err(error) = store_cluster(state, &target).await
         {
@@ -187,6 +195,33 @@ pub async fn back_up(state: &ApiState, volume: &str, to: Option<String>) -> Resu
         record.await?;
     }
     stored
+}
+
+async fn stage_while_stopped(
+    state: &ApiState,
+    control: &ControlApi,
+    node: &NodeId,
+    volume: &str,
+) -> Result<(), ApiError> {
+    let volumes = vec![volume.to_owned()];
+    take_step::<VolumeFacts>(state, node, VolumeStep::Examine { volumes: volumes.clone() }).await.map_err(failure)?;
+    let staged = async {
+        control.stop_for_backup(Some((node, volume))).await?;
+        control.wait_for_stopping_users(node, &volumes).await.map_err(failure)?;
+        take_step(state, node, VolumeStep::Stage { volume: volume.to_owned() }).await.map_err(failure)
+    };
+    let staged = staged.await;
+    control.stop_for_backup(None).await?;
+    staged
+}
+
+/// Starts the services that a backup has stopped and could not start again, as when its leader was lost.
+///
+/// # Errors
+/// Fails if this node no longer leads.
+pub async fn end_interrupted_backup(state: &ApiState) -> Result<(), ApiError> {
+    let _alone = state.volume_work.restic.lock().await;
+    Ok(state.control()?.stop_for_backup(None).await?)
 }
 
 /// Stores what `hoist swarm snapshot save` writes and prints. The target's own key protects both.

@@ -135,10 +135,14 @@ pub(super) async fn back_up(
 ) -> Result<String, ApiError> {
     let (volume, cache) = (state.engine.volumes().inspect_stored(name)?, restic_cache(state));
     let (repository, mut tags) = (Repository { target, cache: &cache }, vec![format!("{VOLUME_TAG}{name}")]);
+    let staged = state.volume_work.staged.lock().await.take().filter(|(of, _)| of == name);
     // Nothing is frozen for a target that cannot be reached.
     repository.unlock().await.map_err(failure)?;
     let staging = match &policy.mode {
         BackupMode::Live => None,
+        BackupMode::Stop => {
+            Some(staged.ok_or_else(|| ApiError::conflict("the copy was lost in a restart of the daemon"))?.1)
+        }
         BackupMode::Freeze => Some(consistent_copy(state, name).await?),
         BackupMode::Dump { service, command } => {
             tags.push(DUMP_TAG.to_owned());

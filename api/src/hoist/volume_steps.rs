@@ -1,7 +1,7 @@
-//! The steps of moves, backups and restores that the leader asks a node to take.
+//! Takes the steps of moves, backups and restores on this node, and asks other nodes to take them.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     io::{self, BufReader, BufWriter},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -17,10 +17,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hoist_proto::{
     id::NodeId,
     label,
-    spec::{BackupPolicy, BackupTarget, Node, NodeState, VolumeProgress},
+    spec::{Node, NodeState, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
 };
 use hoist_toolbox::{blocking, chain, json};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use hoist_volume::StagingDirectory;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
@@ -45,6 +46,8 @@ pub struct VolumeWork {
     progress: Mutex<HashMap<String, VolumeProgress>>,
     /// Held by the leader while restic writes to a target, because removing old backups needs it alone.
     pub(super) restic: tokio::sync::Mutex<()>,
+    /// The copy that was made while a volume's services were stopped, with the volume's name.
+    pub(super) staged: tokio::sync::Mutex<Option<(String, StagingDirectory)>>,
 }
 
 impl VolumeWork {
@@ -65,89 +68,17 @@ impl VolumeWork {
     }
 }
 
-/// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum VolumeStep {
-    /// Returns [`VolumeFacts`]; fails if a container has a volume mounted that the cluster cannot stop.
-    Examine {
-        volumes: Vec<String>,
-    },
-    CheckRoom {
-        volumes: Vec<String>,
-        bytes: u64,
-    },
-    Seal {
-        id: String,
-        volumes: Vec<String>,
-    },
-    Keep {
-        id: String,
-        facts: VolumeFacts,
-    },
-    Activate {
-        id: String,
-        volumes: Vec<String>,
-    },
-    Retire {
-        id: String,
-        volumes: Vec<String>,
-    },
-    Abandon {
-        id: String,
-        volumes: Vec<String>,
-    },
-    /// Returns the id of the snapshot.
-    Backup {
-        volume: String,
-        target: BackupTarget,
-        policy: BackupPolicy,
-    },
-    /// Returns where the replaced files are.
-    Restore {
-        volume: String,
-        target: BackupTarget,
-        snapshot: String,
-        may_replace: bool,
-    },
-    Progress {
-        volume: String,
-    },
-    HasRestic,
-}
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct VolumeFacts {
-    /// Of all volumes together.
-    pub bytes: u64,
-    /// By the name of the volume.
-    labels: BTreeMap<String, BTreeMap<String, String>>,
-}
-
-/// Why a step was not taken.
-#[derive(Debug, thiserror::Error)]
-pub enum StepError {
-    /// The node has answered with an error.
-    #[error("node {node}: {why}")]
-    Refused { node: String, why: String },
-    /// It may have taken the step all the same.
-    #[error("node {node} does not answer: {why}")]
-    NoAnswer { node: String, why: String },
-}
-
-impl StepError {
-    fn of(node: &Node, error: &NodeRequestError) -> Self {
-        let (node, why) = (node.display_name().to_owned(), chain(error));
-        if matches!(error, NodeRequestError::Refused(_)) {
-            Self::Refused { node, why }
-        } else {
-            Self::NoAnswer { node, why }
-        }
+fn request_failed(node: &Node, error: &NodeRequestError) -> VolumeStepError {
+    let (node, why) = (node.display_name().to_owned(), chain(error));
+    if matches!(error, NodeRequestError::Refused(_)) {
+        VolumeStepError::Refused { node, why }
+    } else {
+        VolumeStepError::NoAnswer { node, why }
     }
+}
 
-    fn here(node: &Node, error: ApiError) -> Self {
-        Self::Refused { node: node.display_name().to_owned(), why: error.message }
-    }
+fn refused_here(node: &Node, error: ApiError) -> VolumeStepError {
+    VolumeStepError::Refused { node: node.display_name().to_owned(), why: error.message }
 }
 
 /// `POST /hoist/v1/volumes/step`
@@ -180,6 +111,22 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
         }
         VolumeStep::Abandon { id, volumes } => {
             with_volumes(&state, move |store| store.abandon(&id, &volumes)).await.map(value)?
+        }
+        VolumeStep::SaveCheckpoint { id, volumes } => {
+            with_volumes(&state, move |store| store.save_checkpoint(&id, &volumes)).await.map(value)?
+        }
+        VolumeStep::EndCheckpoint { id, volumes, restores } => {
+            with_volumes(&state, move |store| store.end_checkpoint(&id, &volumes, restores)).await?;
+            expire_replaced_volumes(&state);
+            Json::default()
+        }
+        VolumeStep::Stage { volume } => {
+            let copy = volume_copies::consistent_copy(&state, &volume).await;
+            state.volume_work.forget(&volume);
+            if let Some((_, earlier)) = state.volume_work.staged.lock().await.replace((volume, copy?)) {
+                volume_copies::discard(earlier).await;
+            }
+            Json::default()
         }
         VolumeStep::Backup { volume, target, policy } => {
             let stored = volume_copies::back_up(&state, &volume, &target, &policy).await;
@@ -276,19 +223,21 @@ pub async fn receive(
     receive_pass(&state, params.text("move").unwrap_or_default().to_owned(), name, params.flag("first"), body).await
 }
 
-fn find_node(state: &ApiState, id: &NodeId) -> Result<Node, StepError> {
+fn find_node(state: &ApiState, id: &NodeId) -> Result<Node, VolumeStepError> {
     let found = state.member.control().and_then(|control| control.node(id.as_str()).ok());
-    found
-        .ok_or_else(|| StepError::Refused { node: id.short().to_owned(), why: "it is no longer in the cluster".into() })
+    found.ok_or_else(|| VolumeStepError::Refused {
+        node: id.short().to_owned(),
+        why: "it is no longer in the cluster".into(),
+    })
 }
 
 /// Returns when a node is down or gone, because a request to it would wait for a long time.
-async fn lost(state: &ApiState, id: &NodeId) -> StepError {
+async fn lost(state: &ApiState, id: &NodeId) -> VolumeStepError {
     loop {
         tokio::time::sleep(NODE_CHECK_INTERVAL).await;
         match find_node(state, id) {
             Ok(node) if node.status.state == NodeState::Down && !is_own(state, &node) => {
-                return StepError::of(&node, &NodeRequestError::NotReady);
+                return request_failed(&node, &NodeRequestError::NotReady);
             }
             Ok(_) => {}
             Err(error) => return error,
@@ -304,16 +253,15 @@ pub async fn take_step<T: DeserializeOwned>(
     state: &ApiState,
     node: &NodeId,
     wanted: VolumeStep,
-) -> Result<T, StepError> {
+) -> Result<T, VolumeStepError> {
     let node = find_node(state, node)?;
     if is_own(state, &node) {
-        let Json(result) = Box::pin(step(With(state.clone()), JsonBody(wanted)))
-            .await
-            .map_err(|error| StepError::here(&node, error))?;
-        return json::from_value(&result).map_err(|error| StepError::of(&node, &error.into()));
+        let Json(result) =
+            Box::pin(step(With(state.clone()), JsonBody(wanted))).await.map_err(|error| refused_here(&node, error))?;
+        return json::from_value(&result).map_err(|error| request_failed(&node, &error.into()));
     }
     tokio::select! {
-        answer = fetch::post(state, &node, "/hoist/v1/volumes/step", &wanted) => answer.map_err(|error| StepError::of(&node, &error)),
+        answer = fetch::post(state, &node, "/hoist/v1/volumes/step", &wanted) => answer.map_err(|error| request_failed(&node, &error)),
         error = lost(state, &node.id) => Err(error),
     }
 }
@@ -329,7 +277,7 @@ pub async fn copy_pass(
     (id, name): (&str, &str),
     is_first: bool,
     count: impl Fn(usize) + Send + 'static,
-) -> Result<(), StepError> {
+) -> Result<(), VolumeStepError> {
     let (source, target) = (find_node(state, from)?, find_node(state, to)?);
     let path = format!("/hoist/v1/volumes/{name}/pass?move={id}&first={is_first}");
     let ask = async |node: &Node, method: &str, body: Body| {
@@ -337,8 +285,8 @@ pub async fn copy_pass(
             .method(method)
             .uri(&path)
             .body(body)
-            .map_err(|error| StepError::of(node, &error.into()))?;
-        fetch::exchange(state, node, request).await.map_err(|error| StepError::of(node, &error))
+            .map_err(|error| request_failed(node, &error.into()))?;
+        fetch::exchange(state, node, request).await.map_err(|error| request_failed(node, &error))
     };
     let copying = async {
         let body = match is_own(state, &source) {
@@ -349,7 +297,7 @@ pub async fn copy_pass(
         match is_own(state, &target) {
             true => receive_pass(state, id.to_owned(), name.to_owned(), is_first, body)
                 .await
-                .map_err(|error| StepError::here(&target, error)),
+                .map_err(|error| refused_here(&target, error)),
             false => ask(&target, "PUT", body).await.map(drop),
         }
     };

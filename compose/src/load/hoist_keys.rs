@@ -154,7 +154,7 @@ mod tests {
             ("x-hoist-route: {host: a, tls: {secret: none}}", "is not defined"),
             ("x-hoist-update: {tags: newest}", "expected versions"),
             ("x-hoist-update: {cron: daily at four}", "x-hoist-update.cron"),
-            ("x-hoist-update: {undo_data: true}", "not supported"),
+            ("x-hoist-update: {undo_data: always}", "expected true or false"),
             ("x-hoist-send: maybe", "expected true or false"),
         ] {
             let found = diagnostics(line);

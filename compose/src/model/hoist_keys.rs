@@ -237,9 +237,6 @@ pub fn scaling(value: &Value) -> Result<Scaling, KeyError> {
 /// Returns the first mistake.
 pub fn follow(value: &Value, image: Option<&str>) -> Result<FollowPolicy, KeyError> {
     let settings = Settings::new(value, &[UPDATE], &["tags", "min_age", "cron", "action", "undo_data"])?;
-    if settings.read("undo_data", "true or false", parse_bool)? == Some(true) {
-        return Err(settings.error_at("undo_data", "restoring data after a failed update is not supported"));
-    }
     let Some(image) = image.filter(|image| !image.contains('@')) else {
         return Err(settings.error("the service needs an image from a registry, without a digest and without build"));
     };
@@ -260,5 +257,6 @@ pub fn follow(value: &Value, image: Option<&str>) -> Result<FollowPolicy, KeyErr
         min_age: settings.duration("min_age")?.unwrap_or_default(),
         cron,
         applies: settings.read("action", "notify or apply", applies)?.unwrap_or(false),
+        undoes_data: settings.read("undo_data", "true or false", parse_bool)?.unwrap_or(false),
     })
 }

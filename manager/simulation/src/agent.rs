@@ -38,6 +38,7 @@ pub(crate) struct SimulatedAgent {
     pub(crate) host: HostIndex,
     pub(crate) number: usize,
     pub(crate) node: NodeId,
+    pub(crate) protocol: Cell<Protocol>,
     pub(crate) clock: Arc<SkewedClock>,
     pub(crate) on: Cell<bool>,
     pub(crate) containers: Arc<SimulatedContainers>,
@@ -70,6 +71,7 @@ impl SimulatedAgent {
             host,
             number,
             node,
+            protocol: Cell::new(protocol(number)),
             clock: Arc::new(SkewedClock::new(began)),
             on: Cell::new(true),
             containers: Arc::new(SimulatedContainers::new(description(number), seed)),
@@ -79,7 +81,7 @@ impl SimulatedAgent {
     }
 
     pub(crate) fn description(&self) -> NodeDescription {
-        NodeDescription { protocol: protocol(self.number), ..description(self.number) }
+        NodeDescription { protocol: self.protocol.get(), ..description(self.number) }
     }
 
     /// Returns the containers that are running on this machine.
@@ -136,7 +138,7 @@ impl SimulatedAgent {
             let config = NodeConfig {
                 node: self.node.clone(),
                 clock: self.clock.clone(),
-                protocol: protocol(self.number),
+                protocol: self.protocol.get(),
                 dispatchers: self.session.clone(),
             };
             let ended = async {

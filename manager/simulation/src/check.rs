@@ -202,6 +202,9 @@ pub(crate) fn check_converged(world: &SimulatedCluster) -> Result<(), String> {
         if let Some(node) = unreachable(tables) {
             return Err(format!("manager {node} is reported unreachable"));
         }
+        if let Some(moving) = tables.automation().and_then(|automation| automation.moves.values().next()) {
+            return Err(format!("a move is not finished: {moving:?}"));
+        }
         let protocol = tables.cluster().map(|cluster| cluster.protocol);
         if protocol != Some(Protocol::NEWEST) {
             return Err(format!(

@@ -1,7 +1,7 @@
 //! Containers without processes, which the real agent manages on a simulated machine.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -11,12 +11,16 @@ use hoist_agent::{
     Machine,
     task::{self, ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
 };
-use hoist_proto::spec::{Mount, NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
+use hoist_proto::spec::{NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
 use hoist_proto::wire::Inventory;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
+
+use crate::data;
+use crate::data::DATABASE_VOLUME;
+use crate::volume::SimulatedVolume;
 
 /// The probability, in thousandths per step, that a service's container exits by itself.
 const SPONTANEOUS_EXIT_PERMILLE: u32 = 1;
@@ -37,8 +41,7 @@ struct SimulatedMachineState {
     chance: fastrand::Rng,
     made: BTreeMap<String, SimulatedContainer>,
     saved: Option<Vec<u8>>,
-    /// The named volumes that were created on this machine's own disk.
-    volumes: BTreeSet<String>,
+    volume: SimulatedVolume,
     /// The tasks whose containers have completed here.
     completed: Vec<Task>,
     /// The tasks whose running containers were stopped here.
@@ -80,7 +83,7 @@ impl SimulatedContainers {
                 chance,
                 made: BTreeMap::new(),
                 saved: None,
-                volumes: BTreeSet::new(),
+                volume: SimulatedVolume::default(),
                 completed: Vec::new(),
                 stopped: Vec::new(),
                 life: 0,
@@ -101,8 +104,14 @@ impl SimulatedContainers {
             .collect()
     }
 
-    pub(crate) fn volumes(&self) -> BTreeSet<String> {
-        self.inside().volumes.clone()
+    /// Runs a function with the database's volume, and with whether a container has it mounted.
+    pub(crate) fn with_volume<R>(&self, work: impl FnOnce(&mut SimulatedVolume, bool) -> R) -> R {
+        let mut inside = self.inside();
+        let is_mounted = inside
+            .made
+            .values()
+            .any(|made| matches!(made.state, SimulatedContainerState::Runs(_)) && data::mounts_volume(&made.task));
+        work(&mut inside.volume, is_mounted)
     }
 
     /// Returns the tasks that have completed since the last call.
@@ -120,7 +129,9 @@ impl SimulatedContainers {
     }
 
     pub(crate) fn end_incarnation(&self) {
-        self.inside().life += 1;
+        let mut inside = self.inside();
+        inside.life += 1;
+        inside.volume.restart_daemon();
     }
 
     /// Kills all containers, as a power failure does.
@@ -134,9 +145,12 @@ impl SimulatedContainers {
     /// Makes containers exit when their time is up, and some others at random.
     pub(crate) fn step(&self) {
         let mut inside = self.inside();
-        let SimulatedMachineState { made, chance, completed, .. } = &mut *inside;
+        let SimulatedMachineState { made, chance, completed, volume, .. } = &mut *inside;
         for made in made.values_mut() {
             let SimulatedContainerState::Runs(since) = made.state else { continue };
+            if data::mounts_volume(&made.task) {
+                volume.write();
+            }
             match made.task.spec.container.labels.get(EXIT_AFTER_LABEL) {
                 Some(millis) if since.elapsed() >= Duration::from_millis(millis.parse().unwrap_or_default()) => {
                     made.end(0);
@@ -193,7 +207,9 @@ impl task::Containers for AgentIncarnation {
         let mut inside = self.after(400).await;
         order.check()?;
         let task = order.task;
-        inside.volumes.extend(task.spec.container.mounts.iter().filter_map(Mount::local_volume).map(str::to_owned));
+        if data::mounts_volume(&task) {
+            inside.volume.named.get_or_insert(0);
+        }
         let is_same = |made: &SimulatedContainer| made.task.name == task.name && made.task.spec_hash == task.spec_hash;
         if let Some((id, made)) = inside.made.iter().find(|(_, made)| is_same(made)) {
             return Ok(container(id, made));
@@ -207,7 +223,14 @@ impl task::Containers for AgentIncarnation {
     }
 
     async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
-        match self.after(200).await.made.get_mut(id) {
+        let mut inside = self.after(200).await;
+        let is_mountable = inside.volume.named.is_some() && inside.volume.sealed_by.is_none();
+        match inside.made.get_mut(id) {
+            Some(made) if data::mounts_volume(&made.task) && !is_mountable => Err(ContainerStartError {
+                why: "the volume cannot be mounted".into(),
+                exit_code: None,
+                lacks_devices: false,
+            }),
             Some(made) => {
                 if !matches!(made.state, SimulatedContainerState::Runs(_)) {
                     made.state = SimulatedContainerState::Runs(Instant::now());
@@ -280,7 +303,8 @@ impl Machine for AgentIncarnation {
     }
 
     async fn inventory(&self) -> Option<Inventory> {
-        Some(Inventory { volumes: self.after(5).await.volumes.iter().cloned().collect(), routes: Vec::new() })
+        let volume = self.after(5).await.volume.named.map(|_| DATABASE_VOLUME.to_owned());
+        Some(Inventory { volumes: volume.into_iter().collect(), ..Inventory::default() })
     }
 
     async fn wait_for_inventory(&self) {

@@ -10,7 +10,7 @@ use crate::{check::key_of, client::service, world::SimulatedCluster};
 
 /// A service with a volume on its node's disk.
 const DATABASE_SERVICE: &str = "database";
-const DATABASE_VOLUME: &str = "data";
+pub(crate) const DATABASE_VOLUME: &str = "data";
 /// A service that is the only writer of a volume that all nodes can mount.
 const SINGLE_WRITER_SERVICE: &str = "writer";
 /// The label with the number of a job's tasks.
@@ -22,7 +22,27 @@ pub(crate) fn local_volume() -> Mount {
 
 /// Whether the database has created its volume.
 pub(crate) fn exists(world: &SimulatedCluster) -> bool {
-    world.agents.iter().any(|agent| agent.containers.volumes().contains(DATABASE_VOLUME))
+    world.agents.iter().any(|agent| agent.containers.with_volume(|volume, _| volume.named.is_some()))
+}
+
+pub(crate) fn mounts_volume(task: &Task) -> bool {
+    task.spec.container.mounts.iter().any(|mount| mount.local_volume() == Some(DATABASE_VOLUME))
+}
+
+/// Checks that at most one copy of the volume can be mounted, that this has every write, and that some copy has.
+fn check_copies(world: &SimulatedCluster) -> Result<(), String> {
+    let volumes: Vec<_> =
+        world.agents.iter().map(|agent| agent.containers.with_volume(|volume, _| volume.clone())).collect();
+    let writes: u64 = volumes.iter().map(|volume| volume.writes).sum();
+    let writable: Vec<u64> =
+        volumes.iter().filter(|volume| volume.sealed_by.is_none()).filter_map(|volume| volume.named).collect();
+    let mut copies = volumes.iter().flat_map(|volume| volume.named.iter().chain(volume.kept.values()));
+    let is_safe = if writable.is_empty() {
+        writes == 0 || copies.any(|content| *content == writes)
+    } else {
+        writable == [writes]
+    };
+    if is_safe { Ok(()) } else { Err(format!("the volume had {writes} writes, and its copies are {volumes:?}")) }
 }
 
 /// Creates the two services.
@@ -47,20 +67,18 @@ pub(crate) struct DataSafetyChecker {
 impl DataSafetyChecker {
     pub(crate) fn check(&mut self, world: &SimulatedCluster) -> Result<(), String> {
         let mut running: BTreeMap<(String, u32), usize> = BTreeMap::new();
-        let mut holder = None;
+        check_copies(world)?;
         for agent in &world.agents {
             for task in agent.running().into_iter().map(|made| made.task).filter(must_run_once) {
                 if let Some(other) = running.insert((key_of(&task), task.slot), agent.number) {
                     return Err(format!("{} runs on agents {other} and {} at once", key_of(&task), agent.number));
                 }
             }
-            if agent.containers.volumes().contains(DATABASE_VOLUME)
-                && let Some(other) = holder.replace(agent.number)
-            {
-                return Err(format!("the volume was created on agents {other} and {}", agent.number));
-            }
             let is_drained = world.known.borrow().drained.contains(&agent.number);
-            if agent.containers.take_stopped().iter().any(|task| key_of(task) == DATABASE_SERVICE) && !is_drained {
+            if agent.containers.take_stopped().iter().any(|task| key_of(task) == DATABASE_SERVICE)
+                && !is_drained
+                && !world.moves_volume
+            {
                 return Err(format!("the database was stopped on agent {} without a request to stop it", agent.number));
             }
             for task in agent.containers.take_completed() {

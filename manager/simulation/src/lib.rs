@@ -27,8 +27,10 @@ mod leader_loss;
 pub mod linear;
 mod machine;
 mod membership;
+mod moves;
 mod network;
 mod randomness;
+mod volume;
 mod world;
 
 use std::time::Duration;
@@ -47,11 +49,20 @@ pub struct SimulationSetup {
     /// Whether some change notifications to the leader's control loops are dropped. The loops must find the changes by
     /// themselves.
     pub notes_get_lost: bool,
+    /// Whether the database's volume is moved between the agents all the time.
+    pub moves_volume: bool,
 }
 
 impl Default for SimulationSetup {
     fn default() -> Self {
-        Self { managers: 3, agents: 4, faults: Duration::from_secs(60), disks_lie: false, notes_get_lost: false }
+        Self {
+            managers: 3,
+            agents: 4,
+            faults: Duration::from_secs(60),
+            disks_lie: false,
+            notes_get_lost: false,
+            moves_volume: false,
+        }
     }
 }
 

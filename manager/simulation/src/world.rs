@@ -25,7 +25,7 @@ use crate::{
     client::{self, ExpectedState},
     data, faults, linear,
     machine::ManagerMachine,
-    membership,
+    membership, moves,
     network::{HostIndex, SimulatedNetwork},
     randomness::SeededRng,
 };
@@ -49,6 +49,7 @@ pub(crate) struct SimulatedCluster {
     pub(crate) agents: Vec<Rc<SimulatedAgent>>,
     pub(crate) known: RefCell<ExpectedState>,
     clients: usize,
+    pub(crate) moves_volume: bool,
     raft_ids: Cell<u64>,
     /// Whether a manager has lost its log. No other manager may be lost before all of them are complete again.
     pub(crate) lacks_a_log: Cell<bool>,
@@ -75,6 +76,8 @@ pub struct SimulationCounts {
     pub roles: usize,
     /// How often a cluster was recovered from a single manager.
     pub forced: usize,
+    /// Moves of the database's volume that were completed.
+    pub moves: usize,
     /// Writes to the log.
     pub writes: u64,
 }
@@ -89,6 +92,7 @@ impl SimulationCounts {
         self.lost_notes += other.lost_notes;
         self.roles += other.roles;
         self.forced += other.forced;
+        self.moves += other.moves;
         self.writes += other.writes;
     }
 }
@@ -99,13 +103,16 @@ impl SimulatedCluster {
         let (chance, began) = (SeededRng::new(seed), Instant::now());
         let machines: Vec<_> = (0..setup.managers).map(|host| ManagerMachine::new(host, began)).collect();
         // Some clusters begin with an older version, and are upgraded machine by machine.
-        if chance.with_permille(500) {
+        if chance.with_permille(500) && !setup.moves_volume {
             let are_older = machines.iter().filter(|machine| machine.host == 0 || chance.with_permille(700));
             are_older.for_each(|machine| machine.program.set(Protocol::OLDEST));
         }
-        let agents = (0..setup.agents)
+        let agents: Vec<_> = (0..setup.agents)
             .map(|number| Rc::new(SimulatedAgent::new(setup.managers + number, number, setup.managers, began, seed)))
             .collect();
+        if setup.moves_volume {
+            agents.iter().for_each(|agent| agent.protocol.set(Protocol::NEWEST));
+        }
         Rc::new(Self {
             seed,
             network: SimulatedNetwork::new(chance.clone()),
@@ -114,6 +121,7 @@ impl SimulatedCluster {
             agents,
             known: RefCell::default(),
             clients: REGISTER_CLIENTS + 3,
+            moves_volume: setup.moves_volume,
             raft_ids: Cell::new(setup.managers as u64),
             lacks_a_log: Cell::default(),
             demoted: Cell::new(began),
@@ -210,6 +218,9 @@ impl SimulatedCluster {
         }
         for machine in 0..self.machines.len() {
             tokio::task::spawn_local(membership::follow(self.clone(), machine));
+            if setup.moves_volume {
+                tokio::task::spawn_local(moves::run_mover(self.clone(), machine));
+            }
         }
         let mut watch = check::InvariantChecker::default();
         if setup.notes_get_lost {
@@ -248,6 +259,9 @@ impl SimulatedCluster {
         tokio::task::spawn_local(client::run_service_client(self.clone(), first + REGISTER_CLIENTS));
         tokio::task::spawn_local(client::run_job_client(self.clone(), first + REGISTER_CLIENTS + 1));
         tokio::task::spawn_local(membership::run_role_client(self.clone(), first + REGISTER_CLIENTS + 2));
+        if self.moves_volume {
+            tokio::task::spawn_local(moves::run_move_client(self.clone(), first + REGISTER_CLIENTS));
+        }
         tokio::task::spawn_local(faults::run(self.clone()));
         let until = Instant::now() + faults;
         while Instant::now() < until && self.has_no_failure() {

@@ -34,6 +34,12 @@ fn invariants_hold_with_five_managers() {
 }
 
 #[test]
+fn a_moving_volume_has_one_writable_copy_with_every_write() {
+    let seen = all_hold(&SimulationSetup { moves_volume: true, faults: Duration::from_secs(20), ..short() }, 1..=3);
+    assert!(seen.moves > 0 && seen.faults > 0, "{seen:?}");
+}
+
+#[test]
 fn same_seed_reproduces_the_run() {
     let [first, again, other] = thread::scope(|scope| {
         [4, 4, 5].map(|seed| scope.spawn(move || run(&short(), seed).unwrap())).map(|run| run.join().unwrap())

@@ -1,20 +1,18 @@
 //! The changes that services undergo without a request: a newer image, and another number of replicas.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{
-        FailureAction, Job, Node, SeenImageState, Service, ServiceMode, TaskImage, UpdateConfig, UpdateState,
-        UpdateStatus,
-    },
+    spec::{Job, Node, SeenImageState, Service, ServiceMode, TaskImage, UpdateState, UpdateStatus},
 };
 
 use super::{ControlApi, ControlError, limits, notifications::change_automation};
-use crate::{hash::spec_hash, jobs, revisions, tasks::update_config};
-
-/// How long a container of an automatic update has to run at least before the update counts as successful.
-const MIN_UPDATE_MONITOR: Duration = Duration::from_secs(10);
+use crate::{
+    hash::spec_hash,
+    jobs, revisions,
+    tasks::{update_config, with_rollback},
+};
 
 impl ControlApi {
     /// Updates a service to an image that this node has pulled, with a rollback if that fails. `before` is the service
@@ -38,9 +36,7 @@ impl ControlApi {
             let recorded = revisions::restorable(tx, project).find(|spec| spec_hash(spec) == there.spec_hash);
             previous.task.image = previous.task.image.or_else(|| recorded?.task.image.clone());
             service.previous = Some(Box::new(previous));
-            let config = update_config(&there);
-            let monitor = config.monitor.max(MIN_UPDATE_MONITOR);
-            service.spec.update = Some(UpdateConfig { failure_action: FailureAction::Rollback, monitor, ..config });
+            service.spec.update = Some(with_rollback(update_config(&there)));
             (service.spec.task.container.image, service.spec.task.image) = (name.to_owned(), Some(image.clone()));
             service.spec.task.force_update += 1;
             service.spec_hash = spec_hash(&service.spec);

@@ -10,7 +10,7 @@ use jiff::SignedDuration;
 
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
-    placement::{inventory, volumes::noted},
+    placement::{inventory, moves, volumes::noted},
     protocol_version,
 };
 
@@ -89,6 +89,18 @@ impl ControlApi {
                 Some(target) => drop(automation.backup_targets.insert(name.to_owned(), target)),
                 None => drop(automation.backup_targets.remove(name)),
             })
+        });
+        update.await
+    }
+
+    /// Stops the services of a volume on a node, until this is called with `None`.
+    #[hoist_toolbox::boxed]
+    pub async fn stop_for_backup(&self, volume: Option<(&NodeId, &str)>) -> Result<(), ControlError> {
+        let update = self.inner.store.update(|tx| {
+            if let Some((node, name)) = volume {
+                moves::stop_users(tx, node, &[name.to_owned()])?;
+            }
+            change_automation(tx, |automation| automation.stopped_for_backup = volume.map(|(_, name)| name.to_owned()))
         });
         update.await
     }

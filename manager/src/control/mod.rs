@@ -7,6 +7,7 @@
 mod api;
 mod automatic;
 mod backups;
+mod checkpoints;
 mod cluster;
 mod counts;
 mod crons;
@@ -15,6 +16,7 @@ mod error;
 mod files;
 mod jobs;
 mod limits;
+mod mover;
 mod moves;
 mod networks;
 mod nodes;
@@ -44,3 +46,4 @@ pub use crate::{
 
 pub use crate::routes::RouteSnapshot;
 pub use backups::BackupStatus;
+pub use mover::{CopyPass, VolumeNodes, VolumeWorkError};

@@ -1,4 +1,4 @@
-//! The transactions of a volume's move. The crate `hoist-automation` carries out the steps between them.
+//! The transactions of a volume's move. `mover` carries out the steps between them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,24 +7,17 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     label,
     protocol::Protocol,
-    spec::{
-        Availability, ClusterVolume, FailedMove, MovePhase, Node, NodeState, ServiceMode, Task, TaskState, VolumeMove,
-    },
+    spec::{Availability, ClusterVolume, FailedMove, MovePhase, Node, NodeState, ServiceMode, VolumeMove},
 };
 use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{Tables, Tx};
 
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
-    placement::{inventory, moves, volumes::names_of},
+    placement::{checkpoints, inventory, moves},
     protocol_version,
     tasks::{new_task, node_name},
 };
-
-fn tasks_of<'a>(tables: &'a Tables, moving: &'a VolumeMove) -> impl Iterator<Item = &'a Task> {
-    let mounts = |task: &&Task| names_of(tables, task).any(|name| moving.volumes.contains(&name));
-    tables.tasks_on(&moving.from).map(|task| &**task).filter(|task| !task.status.state.is_final()).filter(mounts)
-}
 
 /// Returns the move of a volume to a node, or why there can be none.
 fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, String> {
@@ -46,6 +39,9 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
     for volume in &volumes {
         if moves::move_of(tables, volume).is_some() {
             return Err(format!("a move of volume {volume} is not finished yet"));
+        }
+        if checkpoints::covers(tables, volume) {
+            return Err(format!("the service of volume {volume} is being updated"));
         }
         if let Some(other) = inventory::holders(tables, volume).find(|node| **node != from.id) {
             return Err(format!(
@@ -122,7 +118,7 @@ impl ControlApi {
 
     /// Takes a move from one phase to the next, with all that belongs to that; `None` ends it.
     #[hoist_toolbox::boxed]
-    pub async fn advance_move(
+    pub(super) async fn advance_move(
         &self,
         id: &str,
         from: MovePhase,
@@ -137,14 +133,7 @@ impl ControlApi {
                 .cloned();
             let moving = moving.ok_or_else(|| ControlError::Precondition("the move has changed meanwhile".into()))?;
             match to {
-                Some(MovePhase::Stopping) => {
-                    let users = tasks_of(tx, &moving).filter(|task| task.desired <= TaskState::Running);
-                    let users: Vec<TaskId> = users
-                        .filter(|task| !task.spec.container.labels.contains_key(label::JOB))
-                        .map(|task| task.id.clone())
-                        .collect();
-                    users.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown))?;
-                }
+                Some(MovePhase::Stopping) => moves::stop_users(tx, &moving.from, &moving.volumes)?,
                 Some(MovePhase::Switched) => set_node(tx, &moving, &moving.to)?,
                 Some(MovePhase::Reverting) if from == MovePhase::Switched => set_node(tx, &moving, &moving.from)?,
                 _ => {}
@@ -162,10 +151,5 @@ impl ControlApi {
             })
         });
         update.await
-    }
-
-    /// Returns whether a task that was told to stop for a move has yet to do so.
-    pub fn has_stopping_users(&self, moving: &VolumeMove) -> bool {
-        self.inner.store.view(|tables| tasks_of(tables, moving).any(|task| task.desired > TaskState::Running))
     }
 }

@@ -60,7 +60,8 @@ pub(super) fn write_inventory(tx: &mut Tx<'_>, node: &NodeId, found: Inventory) 
     if tx.nodes().get(node).is_some_and(|node| node.description.routes != found.routes) {
         tx.modify::<Node>(node, |node| node.description.routes = found.routes)?;
     }
-    inventory::record(tx, node, &found.volumes)
+    inventory::record(tx, node, &found.volumes)?;
+    inventory::record_settings(tx, node, &json::from_slice(&found.volume_settings).unwrap_or_default())
 }
 
 /// Returns a refusal that makes the node stop the cluster's tasks.

@@ -10,6 +10,8 @@ use hoist_store::{Store, StoreError};
 use hoist_toolbox::json;
 use tonic::Status;
 
+use crate::placement::checkpoints;
+
 pub(crate) fn decode(updates: Vec<TaskStatusUpdate>) -> Result<Vec<(TaskId, TaskStatus)>, Status> {
     updates
         .into_iter()
@@ -42,7 +44,7 @@ pub(crate) async fn write(store: &Store, node: &NodeId, updates: Vec<(TaskId, Ta
                 }
                 tx.modify::<Task>(&id, |task| task.status = status)?;
             }
-            Ok(())
+            checkpoints::note_readiness(tx)
         })
         .await
 }

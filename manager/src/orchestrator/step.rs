@@ -9,6 +9,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tx};
 
+use crate::placement::checkpoints;
 use crate::tasks::skip_allocator;
 
 /// One write, with its cause.
@@ -121,7 +122,7 @@ impl ReconcileStep {
                 task.started_with = with;
             }),
             Self::Forget { task, .. } => tx.remove::<Task>(&task),
-            Self::Service { service, .. } => tx.put(*service),
+            Self::Service { service, .. } => tx.put(*service).and_then(|()| checkpoints::note_readiness(tx)),
             Self::RemoveService { service, .. } => tx.remove::<Service>(&service),
             Self::RemoveNetwork { network, .. } => tx.remove::<ClusterNetwork>(&network),
             Self::RemoveVolume { volume, .. } => tx.remove::<ClusterVolume>(&volume),

@@ -19,7 +19,6 @@ use super::{
     successor::{self, create},
 };
 use crate::{
-    hash::spec_hash,
     marks::MANUAL_ROLLBACK_MESSAGE,
     placement,
     tasks::{self, saturating_add_time, update_config},
@@ -304,7 +303,8 @@ fn has_failed_early(status: &TaskStatus, monitor: Duration, now: Timestamp) -> b
 
 fn react(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateConfig, mut failure: String) {
     // Without `update_config`, `up` reports the failure itself, and nothing is held back.
-    if service.spec.update.is_none() || config.failure_action == FailureAction::Continue {
+    if service.spec.update.is_none() && !tasks::undoes_data(service) || config.failure_action == FailureAction::Continue
+    {
         note_progress(context, service, false, false);
         return;
     }
@@ -319,15 +319,7 @@ fn react(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateC
     }
     match (config.failure_action, previous, rolling_back) {
         (FailureAction::Rollback, Some(previous), false) => {
-            changed.spec_hash = spec_hash(&previous);
-            changed.spec = *previous;
-            changed.previous = None;
-            changed.update = Some(UpdateStatus {
-                state: UpdateState::RollbackStarted,
-                started: context.now,
-                completed: None,
-                message: failure.clone(),
-            });
+            changed = tasks::rolled_back(service, *previous, context.now, failure.clone());
         }
         _ => {
             if let Some(update) = &mut changed.update {

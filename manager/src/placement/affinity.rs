@@ -10,8 +10,8 @@ use hoist_proto::{
 use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
-use super::moves;
 use super::volumes::{self, CoMountedVolumes, SlotNodeHistory, VolumeAffinity};
+use super::{checkpoints, moves};
 use crate::tasks::{container_name, is_lost, node_name};
 
 /// The nodes on which a task must or should run.
@@ -83,7 +83,10 @@ impl AffinityResolver {
     /// Returns where a task that waits for a node belongs.
     pub(crate) fn find(&mut self, tables: &Tables, task: &Task) -> NodeAffinity {
         if let Some(volume) = volumes::names_of(tables, task).find(|name| moves::is_held(tables, name)) {
-            return NodeAffinity::Waits(format!("waiting until its volume {volume} has been moved"));
+            return NodeAffinity::Waits(format!("waiting until its volume {volume} has been copied"));
+        }
+        if let Some(why) = checkpoints::why_held(tables, &task.service) {
+            return NodeAffinity::Waits(why.into());
         }
         let mut with = None;
         for (container, service) in companions(tables, task) {

@@ -1,6 +1,6 @@
 //! Tracks which nodes have which volumes, and which volumes and images the cluster needs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
     id::NodeId,
@@ -61,11 +61,17 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
             volume.nodes.iter_mut().filter(|other| *other == former).for_each(|other| *other = node.clone());
         })?;
     }
-    // It may have a sealed copy, which only the rest of its move releases.
-    if let Some(id) =
-        tx.automation().filter(|automation| !automation.moves.is_empty()).map(|automation| automation.id.clone())
+    // It may have a sealed or a saved copy, which only the rest of a move or an update releases.
+    if let Some(id) = tx
+        .automation()
+        .filter(|automation| !automation.moves.is_empty() || !automation.checkpoints.is_empty())
+        .map(|automation| automation.id.clone())
     {
         tx.modify::<Automation>(&id, |automation| {
+            for checkpoint in automation.checkpoints.values_mut() {
+                let volumes = checkpoint.volumes.remove(former);
+                checkpoint.volumes.extend(volumes.map(|volumes| (node.clone(), volumes)));
+            }
             let ends = automation.moves.values_mut().flat_map(|moving| [&mut moving.from, &mut moving.to]);
             ends.filter(|end| *end == former).for_each(|end| *end = node.clone());
         })?;
@@ -174,4 +180,22 @@ fn needs_resources(tables: &Tables, service: &Service) -> bool {
 
 fn is_updating(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|update| update.completed.is_none())
+}
+
+/// Records how the volumes that belong to no project are moved and backed up, which their labels on the node say.
+pub(crate) fn record_settings(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    settings: &BTreeMap<String, BTreeMap<String, String>>,
+) -> Result<(), StoreError> {
+    let with_settings = |volume: &ClusterVolume| {
+        let (mut changed, labels) = (volume.clone(), settings.get(&volume.spec.name));
+        changed.spec.take_settings(labels.unwrap_or(&BTreeMap::new()));
+        ((labels.is_some() || volume.noted) && changed != *volume).then_some(changed)
+    };
+    let own = tx.volumes().iter().filter(|volume| {
+        volume.external && volume.nodes.last() == Some(node) && moves::move_of(tx, &volume.spec.name).is_none()
+    });
+    let changed: Vec<_> = own.filter_map(|volume| with_settings(volume)).collect();
+    changed.into_iter().try_for_each(|volume| tx.put(volume))
 }

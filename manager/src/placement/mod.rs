@@ -4,10 +4,12 @@
 //! - `volumes` keeps it with the data of its named volumes.
 //! - `inventory` knows which nodes have which volumes, and which volumes and images are needed.
 //! - `moves` knows which volumes are being moved, and which leave a node that is drained.
+//! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
 //! - `overlap` finds out whether a task can start beside the one that it replaces.
 //! - `rebalance` chooses the tasks that should move to nodes that have fewer.
 
 mod affinity;
+pub(crate) mod checkpoints;
 pub(crate) mod inventory;
 pub(crate) mod moves;
 mod overlap;

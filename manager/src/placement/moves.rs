@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::{
-    id::NodeId,
+    id::{NodeId, TaskId},
+    label,
     protocol::Protocol,
-    spec::{Mount, Service, ServiceLifecycle, Task, VolumeMove},
+    spec::{Mount, Service, ServiceLifecycle, Task, TaskState, VolumeMove},
 };
-use hoist_store::Tables;
+use hoist_store::{StoreError, Tables, Tx};
 
 use super::volumes::names_of;
 
@@ -16,8 +17,10 @@ pub(crate) fn move_of<'a>(tables: &'a Tables, name: &str) -> Option<&'a VolumeMo
     tables.automation()?.moves.values().find(|moving| moving.volumes.iter().any(|volume| volume == name))
 }
 
+/// Returns whether tasks that mount a volume have to wait for a move or a backup.
 pub(crate) fn is_held(tables: &Tables, name: &str) -> bool {
     move_of(tables, name).is_some_and(|moving| moving.phase.holds_tasks())
+        || tables.automation().is_some_and(|automation| automation.stopped_for_backup.as_deref() == Some(name))
 }
 
 /// Returns the services that mount a volume.
@@ -27,6 +30,25 @@ pub(crate) fn users<'a>(tables: &'a Tables, name: &'a str) -> impl Iterator<Item
         service.spec.task.container.mounts.iter().any(|mount| Mount::local_volume(mount) == Some(name))
             || tables.tasks_of(&service.id).any(|task| names_of(tables, task).any(|own| own == name))
     })
+}
+
+/// Returns the tasks on a node that have one of the volumes mounted, or are about to.
+pub(crate) fn tasks_with<'a>(
+    tables: &'a Tables,
+    node: &'a NodeId,
+    volumes: &'a [String],
+) -> impl Iterator<Item = &'a Task> {
+    let is_placed = |task: &&Task| task.status.state >= TaskState::Assigned && !task.status.state.is_final();
+    let mounts = |task: &&Task| names_of(tables, task).any(|name| volumes.contains(&name));
+    tables.tasks_on(node).map(|task| &**task).filter(is_placed).filter(mounts)
+}
+
+/// Tells those tasks to stop. Jobs would lose their work, so they go on.
+pub(crate) fn stop_users(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
+    let users = tasks_with(tx, node, volumes)
+        .filter(|task| task.desired <= TaskState::Running && !task.spec.container.labels.contains_key(label::JOB));
+    let users: Vec<TaskId> = users.map(|task| task.id.clone()).collect();
+    users.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown))
 }
 
 /// Returns a volume with all that tasks on its node mount together with it, directly or through others.

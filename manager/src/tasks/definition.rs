@@ -2,15 +2,47 @@
 
 use std::time::Duration;
 
-use hoist_proto::spec::{Availability, FileContent, FileMount, Service, Task, TaskSpec, UpdateConfig, UpdateState};
+use hoist_proto::clock::Timestamp;
+use hoist_proto::spec::{
+    Availability, FailureAction, FileContent, FileMount, Service, ServiceSpec, Task, TaskSpec, UpdateConfig,
+    UpdateState, UpdateStatus,
+};
 use hoist_store::Tables;
+
+use crate::hash::spec_hash;
+
+/// How long a container has to run at least before an update that nobody watches counts as successful.
+const MIN_UPDATE_MONITOR: Duration = Duration::from_secs(10);
 
 /// Returns how the service's tasks are replaced now. A rollback without settings of its own uses those for updates.
 pub(crate) fn update_config(service: &Service) -> UpdateConfig {
     let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
     let chosen = service.spec.rollback.as_ref().filter(|_| rolling_back).or(service.spec.update.as_ref());
     // Without `update_config`, all tasks are replaced together, as Compose does.
-    chosen.cloned().unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() })
+    let config =
+        chosen.cloned().unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() });
+    if undoes_data(service) { with_rollback(config) } else { config }
+}
+
+pub(crate) fn with_rollback(config: UpdateConfig) -> UpdateConfig {
+    UpdateConfig { failure_action: FailureAction::Rollback, monitor: config.monitor.max(MIN_UPDATE_MONITOR), ..config }
+}
+
+/// Whether the service has `undo_data`, and its last change has brought another image.
+pub(crate) fn undoes_data(service: &Service) -> bool {
+    let (spec, task) = (&service.spec, &service.spec.task);
+    let differs = |before: &TaskSpec| match (&before.image, &task.image) {
+        (Some(before), Some(now)) => before.id != now.id,
+        _ => before.container.image != task.container.image,
+    };
+    spec.follow.as_ref().is_some_and(|policy| policy.undoes_data)
+        && service.previous.as_ref().is_some_and(|previous| differs(&previous.task))
+}
+
+/// Returns the service as it begins to return to an earlier definition.
+pub(crate) fn rolled_back(service: &Service, previous: ServiceSpec, now: Timestamp, why: String) -> Service {
+    let update = UpdateStatus { state: UpdateState::RollbackStarted, started: now, completed: None, message: why };
+    Service { spec_hash: spec_hash(&previous), spec: previous, previous: None, update: Some(update), ..service.clone() }
 }
 
 /// Whether a global service's task is not updated, because its node is paused and would not start a successor.

@@ -46,6 +46,8 @@ pub enum BackupMode {
     /// The files as they are at one moment, as after a power failure.
     #[default]
     Freeze,
+    /// The files while the services that mount them are stopped.
+    Stop,
     /// The files while they change.
     Live,
     /// The output of a command in a container of a service that mounts the volume.
@@ -70,8 +72,11 @@ impl BackupPolicy {
                     policy.cron = Some(read_schedule(&value, "").map(|_| value).map_err(|why| format!("cron: {why}"))?)
                 }
                 ("mode", "freeze") => {}
+                ("mode", "stop") => policy.mode = BackupMode::Stop,
                 ("mode", "live") => policy.mode = BackupMode::Live,
-                ("mode", other) => return Err(format!("the mode {other:?} is not supported; expected freeze or live")),
+                ("mode", other) => {
+                    return Err(format!("the mode {other:?} is not supported; expected freeze, stop or live"));
+                }
                 ("dump.service", _) => service = Some(value),
                 ("dump.command", _) => command = Some(value),
                 _ => {

@@ -32,6 +32,7 @@ mod ulimit;
 mod usage;
 mod volume;
 mod volume_move;
+mod volume_step;
 
 pub use backup::*;
 pub use batch::*;
@@ -62,3 +63,4 @@ pub use ulimit::{BadUlimit, Ulimit};
 pub use usage::*;
 pub use volume::*;
 pub use volume_move::*;
+pub use volume_step::*;

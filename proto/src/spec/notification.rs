@@ -8,8 +8,11 @@ use std::{
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{AcmeSettings, BackupHistory, BackupTarget, FailedMove, RecordMeta, SecretText, SeenImage, VolumeMove};
-use crate::id::ClusterId;
+use super::{
+    AcmeSettings, BackupHistory, BackupTarget, DataCheckpoint, FailedMove, RecordMeta, SecretText, SeenImage,
+    VolumeMove,
+};
+use crate::id::{ClusterId, ServiceId};
 
 /// What the leader's automatic tasks remember, so that the next leader neither repeats nor forgets anything.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +47,11 @@ pub struct Automation {
     /// By the name of the volume.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<String, BackupHistory>,
+    /// The volume whose services are stopped for a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_for_backup: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub checkpoints: BTreeMap<ServiceId, DataCheckpoint>,
 }
 
 impl Automation {
@@ -63,6 +71,8 @@ impl Automation {
             failed_moves: BTreeMap::new(),
             backup_targets: BTreeMap::new(),
             backups: BTreeMap::new(),
+            stopped_for_backup: None,
+            checkpoints: BTreeMap::new(),
         }
     }
 }

@@ -7,7 +7,7 @@ pub use semver::VersionReq;
 use serde::{Deserialize, Serialize};
 
 use super::{Mount, MountKind, RecordMeta, ServiceSpec};
-use crate::id::RevisionId;
+use crate::id::{NodeId, RevisionId, TaskId};
 
 /// The definitions that a project's services had after a change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -88,6 +88,34 @@ pub struct FollowPolicy {
     pub cron: Option<String>,
     /// Whether a newer image is applied, and not only announced.
     pub applies: bool,
+    /// Whether the volumes are restored if a new image never becomes ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undoes_data: bool,
+}
+
+/// The copy of a service's volumes from before an update with `undo_data`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataCheckpoint {
+    pub id: String,
+    /// The definition that is being tried.
+    pub spec_hash: String,
+    pub volumes: BTreeMap<NodeId, Vec<String>>,
+    /// The tasks that had been placed before. Some may have the same definition, from an earlier release.
+    pub earlier_tasks: Vec<TaskId>,
+    pub phase: CheckpointPhase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CheckpointPhase {
+    /// The service is stopped, and the copy is being made.
+    Saving,
+    /// The new definition may run.
+    Saved,
+    /// The service is stopped, and the copy takes the place of the files.
+    Restoring,
+    /// The new definition has been ready, and may have acknowledged writes. The copy is never restored.
+    Obsolete,
 }
 
 /// A tag such as `1.27.2-alpine`.

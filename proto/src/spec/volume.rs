@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::{BackupPolicy, VolumeMove};
+
 /// Something mounted into a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -72,4 +74,17 @@ pub struct VolumeSpec {
     pub driver: String,
     pub driver_options: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
+}
+
+impl VolumeSpec {
+    /// Returns whether a label says how the volume is moved or backed up. These can change without a new volume.
+    pub fn is_setting(label: &str) -> bool {
+        label == VolumeMove::LABEL || label.starts_with(BackupPolicy::LABEL_PREFIX)
+    }
+
+    /// Replaces the settings with those among `labels`.
+    pub fn take_settings(&mut self, labels: &BTreeMap<String, String>) {
+        self.labels.retain(|label, _| !Self::is_setting(label));
+        self.labels.extend(labels.clone().into_iter().filter(|(label, _)| Self::is_setting(label)));
+    }
 }

@@ -20,14 +20,14 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("protocol_version", &["retry", "sweep"]),
         // Queries on the tables.
         ("networks", &[]),
-        ("tasks", &["marks", "networks"]),
+        ("tasks", &["hash", "marks", "networks"]),
         ("revisions", &["hash"]),
         ("placement", &["marks", "networks", "revisions", "tasks"]),
         ("routes", &["protocol_version"]),
         ("jobs", &["placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
-        ("orchestrator", &["hash", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
+        ("orchestrator", &["marks", "networks", "placement", "retry", "sweep", "tasks"]),
         ("queue", &["device_use", "hash", "images", "jobs", "retry", "sweep", "tasks"]),
         ("scheduler", &["placement", "retry", "sweep", "tasks"]),
         // Several managers.

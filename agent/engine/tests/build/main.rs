@@ -223,7 +223,8 @@ fn cached_steps_do_not_run_again() {
         assert_eq!(fresh.run(), ["[one 2/3] COPY a /a", "[one 3/3] RUN sh -c 'cat /a /a > /b'"]);
         let mut fresh = request(file, &dir);
         fresh.no_cache = true;
-        assert_eq!(build(&engine, fresh).await.run().len(), 4);
+        let fresh = build(&engine, fresh).await;
+        assert_eq!(fresh.run().len(), 4, "{:?}", fresh.events);
         // A linked layer is used again on top of whatever is below it now.
         for below in ["1", "2"] {
             let file = format!("FROM busybox\nRUN echo {below} > /below\nCOPY --link a /a\n");

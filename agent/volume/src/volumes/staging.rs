@@ -122,6 +122,12 @@ impl VolumeStore {
         Ok(dir.join(format!("{millis}-{name:.200}")))
     }
 
+    /// Returns the size of each replaced copy, in bytes.
+    pub fn replaced_sizes(&self) -> Vec<u64> {
+        let copies = std::fs::read_dir(self.inner.root.join(REPLACED_DIR)).into_iter().flatten().flatten();
+        copies.filter_map(|copy| Some(crate::measure(&copy.path()).ok()?.bytes)).collect()
+    }
+
     /// Removes the replaced copies that are older than a day. Returns whether any are left.
     pub fn remove_old_replaced(&self) -> bool {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

@@ -284,6 +284,9 @@ pub struct DiskUsage {
     pub volume_usage: Option<ObjectDiskUsage<volume::Volume>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_cache_usage: Option<ObjectDiskUsage<BuildCache>>,
+    /// Hoist's own: the sizes of the copies that moves, restores and updates keep for a day.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaced_volumes: Vec<u64>,
 }
 
 /// A cached result of builds.

@@ -60,12 +60,16 @@ fn rows(usage: &DiskUsage) -> Vec<ListRow> {
     let (all_containers, all_volumes) = (size(&mut containers.iter()), volumes.iter().map(volume_size).sum::<u64>());
     let free_containers = size(&mut containers.iter().filter(|container| !active(container)));
     let free_volumes = volumes.iter().filter(|volume| !in_use(volume)).map(volume_size).sum();
-    vec![
+    let mut rows = vec![
         row("Images", images.len(), used.count(), layers, layers.saturating_sub(used_size)),
         row("Containers", containers.len(), containers.iter().filter(active).count(), all_containers, free_containers),
         row("Local Volumes", volumes.len(), volumes.iter().filter(in_use).count(), all_volumes, free_volumes),
         row("Build Cache", cache.len(), cache.iter().filter(|entry| entry.in_use).count(), cache_size, cache_free),
-    ]
+    ];
+    if !usage.replaced_volumes.is_empty() {
+        rows.push(row("Replaced Volumes", usage.replaced_volumes.len(), 0, usage.replaced_volumes.iter().sum(), 0));
+    }
+    rows
 }
 
 fn row(kind: &str, total: usize, active: usize, size: u64, free: u64) -> ListRow {

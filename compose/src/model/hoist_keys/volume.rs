@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use hoist_proto::spec::{BackupPolicy, VolumeMove};
+use hoist_proto::spec::{BackupPolicy, VolumeMove, VolumeSpec};
 use serde_json::Value;
 
 use super::{BACKUP, KeyError, MOVE, scalar_text};
 
 /// Returns whether a key or a label of a volume is a setting that can change without a new volume.
 pub fn is_volume_setting(key: &str) -> bool {
-    [MOVE, BACKUP, VolumeMove::LABEL].contains(&key) || key.starts_with(BackupPolicy::LABEL_PREFIX)
+    [MOVE, BACKUP].contains(&key) || VolumeSpec::is_setting(key)
 }
 
 /// Returns a volume's labels together with those that its two keys stand for.

@@ -8,10 +8,10 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         BackupPolicy, ClusterNetwork, ClusterVolume, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind,
+        VolumeSpec,
     },
 };
 
-use hoist_compose::model::hoist_keys::is_volume_setting;
 use hoist_store::Tables;
 
 use super::ProjectPlanner;
@@ -153,7 +153,8 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
     let desired = planner.desired;
     for wanted in &desired.volumes {
         let name = &wanted.spec.name;
-        if wanted.spec.labels.keys().any(|label| is_volume_setting(label)) {
+        let has_settings = wanted.spec.labels.keys().any(|label| VolumeSpec::is_setting(label));
+        if has_settings {
             let what = format!("volume {name} has x-hoist-move or x-hoist-backup, which");
             protocol_version::require(planner.tables, Protocol::MOVES_AND_BACKUPS, &what)
                 .map_err(ControlError::Precondition)?;
@@ -226,10 +227,10 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                     ));
                 }
                 let mut kept = ClusterVolume { removing: false, ..(*there).clone() };
-                kept.spec.labels.retain(|label, _| !is_volume_setting(label));
-                kept.spec
-                    .labels
-                    .extend(wanted.spec.labels.clone().into_iter().filter(|(label, _)| is_volume_setting(label)));
+                // An external volume may have labels of its own.
+                if has_settings || !wanted.external {
+                    kept.spec.take_settings(&wanted.spec.labels);
+                }
                 if kept != *there {
                     planner.planned.writes.volumes.push(kept);
                 }

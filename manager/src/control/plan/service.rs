@@ -8,8 +8,8 @@ use hoist_proto::{
     label::CONFIG_HASH,
     protocol::Protocol,
     spec::{
-        ContainerSpec, FileContent, FileSources, PlanAction, PullPolicy, RecordMeta, ResourceKind, SentFiles, Service,
-        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        ContainerSpec, FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, SentFiles,
+        Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 use hoist_store::Tables;
@@ -18,7 +18,7 @@ use super::{ProjectPlanner, containers::ContainerSteps, sent_files};
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
-    protocol_version, routes,
+    placement, protocol_version, routes,
 };
 
 const DEFAULT_ROUTE_PORT: u16 = 80;
@@ -44,6 +44,7 @@ pub(super) fn plan(
     };
     let specs = desired.services.iter().map(scaled).collect::<Result<Vec<_>, _>>()?;
     limits::check_tasks(planner.tables, specs.iter())?;
+    check_undo_data(planner.tables, &specs)?;
     for (wanted, mut spec) in desired.services.iter().zip(specs) {
         spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
         spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
@@ -402,4 +403,27 @@ fn containers(
         let cause = format!("scaled to {count}");
         planner.step(PlanAction::Remove, ResourceKind::Container, &name, Some(&wanted.key), &cause);
     }
+}
+
+/// Refuses `undo_data` for a volume that another service mounts, whose writes a restore would undo too.
+fn check_undo_data(tables: &Tables, specs: &[ServiceSpec]) -> Result<(), ControlError> {
+    for spec in specs.iter().filter(|spec| spec.follow.as_ref().is_some_and(|policy| policy.undoes_data)) {
+        let what = format!("service {} has undo_data, which", spec.name);
+        protocol_version::require(tables, Protocol::MOVES_AND_BACKUPS, &what).map_err(ControlError::Precondition)?;
+        for name in spec.task.container.mounts.iter().filter_map(Mount::local_volume) {
+            let stored = placement::moves::users(tables, name).map(|service| &service.spec);
+            let mut others =
+                specs.iter().chain(stored.filter(|stored| specs.iter().all(|spec| spec.name != stored.name)));
+            let mounts = |other: &ServiceSpec| {
+                other.task.container.mounts.iter().any(|mount| mount.local_volume() == Some(name))
+            };
+            if let Some(other) = others.find(|other| other.name != spec.name && mounts(other)) {
+                return Err(ControlError::Refused(format!(
+                    "{what} cannot be used because service {} mounts its volume {name} too",
+                    other.name
+                )));
+            }
+        }
+    }
+    Ok(())
 }

@@ -8,6 +8,9 @@ pub struct Inventory {
     /// The destinations of its routes, without those of Hoist's networks.
     #[prost(string, repeated, tag = "2")]
     pub routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// JSON: the labels that say how a volume is moved and backed up, by its name.
+    #[prost(bytes = "vec", tag = "3")]
+    pub volume_settings: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportInventoryRequest {

@@ -1,0 +1,128 @@
+//! Copies and restores the volumes of services that are updated with `undo_data`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hoist_proto::{
+    id::{NodeId, ServiceId, TaskId},
+    spec::{CheckpointPhase, DataCheckpoint, Mount, Service, Task, TaskState, VolumeStep, VolumeStepError},
+};
+use hoist_store::{Tables, Tx};
+
+use super::{ControlApi, ControlError, VolumeNodes, VolumeWorkError, notifications::change_automation};
+use crate::{
+    placement::{
+        checkpoints::{self, CheckpointStep},
+        inventory, moves,
+        volumes::names_of,
+    },
+    tasks,
+};
+
+fn volumes_of(tables: &Tables, service: &Service) -> BTreeSet<String> {
+    let named = service.spec.task.container.mounts.iter().filter_map(Mount::local_volume).map(str::to_owned);
+    named.chain(tables.tasks_of(&service.id).flat_map(|task| names_of(tables, task))).collect()
+}
+
+/// Returns the service to its earlier definition, unless it has changed meanwhile.
+fn give_up(tx: &mut Tx<'_>, id: &ServiceId, spec_hash: &str, why: &str) -> Result<(), ControlError> {
+    let service = tx.services().get(id).filter(|service| service.spec_hash == spec_hash);
+    let Some((service, previous)) = service.and_then(|service| Some((service, service.previous.clone()?))) else {
+        return Ok(());
+    };
+    let changed =
+        tasks::rolled_back(service, *previous, tx.now(), format!("cannot copy its volumes for undo_data: {why}"));
+    Ok(tx.put(changed)?)
+}
+
+/// Stops the service, and records the phase in which its tasks wait.
+fn stop(tx: &mut Tx<'_>, id: &ServiceId, checkpoint: DataCheckpoint) -> Result<(), ControlError> {
+    checkpoint.volumes.iter().try_for_each(|(node, volumes)| moves::stop_users(tx, node, volumes))?;
+    change_automation(tx, |automation| drop(automation.checkpoints.insert(id.clone(), checkpoint)))
+}
+
+fn begin(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
+    let mut volumes: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
+    for name in volumes_of(tx, service) {
+        if moves::move_of(tx, &name).is_some() {
+            return Err(ControlError::Precondition(format!("volume {name} is being moved")));
+        }
+        let other = moves::users(tx, &name).find(|user| user.id != service.id).map(|user| user.spec.name.clone());
+        if let Some(other) = other {
+            return give_up(tx, &service.id, &service.spec_hash, &format!("service {other} mounts volume {name} too"));
+        }
+        inventory::holders(tx, &name).for_each(|node| volumes.entry(node.clone()).or_default().push(name.clone()));
+    }
+    let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
+    let checkpoint = DataCheckpoint {
+        id: TaskId::random().to_string(),
+        spec_hash: service.spec_hash.clone(),
+        volumes,
+        earlier_tasks: tx.tasks_of(&service.id).filter(|task| is_placed(task)).map(|task| task.id.clone()).collect(),
+        phase: CheckpointPhase::Saving,
+    };
+    stop(tx, &service.id, checkpoint)
+}
+
+impl ControlApi {
+    /// Returns the services for which [`Self::advance_checkpoint`] has something to do.
+    pub fn services_with_checkpoint_work(&self) -> BTreeSet<ServiceId> {
+        self.inner.store.view(|tables| {
+            let saved = tables.automation().into_iter().flat_map(|automation| automation.checkpoints.keys());
+            let all = tables
+                .services()
+                .iter()
+                .filter(|service| service.spec.follow.is_some())
+                .map(|service| &service.id)
+                .chain(saved);
+            all.filter(|id| checkpoints::next_step(tables, id).is_some()).cloned().collect()
+        })
+    }
+
+    /// Takes the next step for a service. It can be repeated after an error.
+    pub async fn advance_checkpoint(&self, id: &ServiceId, nodes: &impl VolumeNodes) -> Result<(), VolumeWorkError> {
+        let Some(step) = self.inner.store.view(|tables| checkpoints::next_step(tables, id)) else { return Ok(()) };
+        let mut refusal = None;
+        if let CheckpointStep::Save(checkpoint)
+        | CheckpointStep::Restore(checkpoint)
+        | CheckpointStep::Discard(checkpoint) = &step
+        {
+            for (node, volumes) in checkpoint.volumes.iter().filter(|(node, _)| self.node(node.as_str()).is_ok()) {
+                self.wait_for_stopping_users(node, volumes).await?;
+                // The last report of a task may show that it has been ready after all.
+                if self.inner.store.view(|tables| checkpoints::next_step(tables, id)).as_ref() != Some(&step) {
+                    return Ok(());
+                }
+                let (id, volumes) = (checkpoint.id.clone(), volumes.clone());
+                if matches!(step, CheckpointStep::Save(_)) {
+                    match nodes.step(node, VolumeStep::SaveCheckpoint { id, volumes }).await {
+                        Err(error @ VolumeStepError::Refused { .. }) => refusal = Some(error.to_string()),
+                        saved => saved?,
+                    }
+                } else {
+                    let restores = matches!(step, CheckpointStep::Restore(_));
+                    nodes.step(node, VolumeStep::EndCheckpoint { id, volumes, restores }).await?;
+                }
+            }
+        }
+        let update = self.inner.store.update(|tx| match checkpoints::next_step(tx, id).filter(|now| *now == step) {
+            None => Ok(()),
+            Some(CheckpointStep::Begin) => tx.services().get(id).cloned().map_or(Ok(()), |service| begin(tx, &service)),
+            Some(CheckpointStep::Save(checkpoint)) => match &refusal {
+                Some(why) => give_up(tx, id, &checkpoint.spec_hash, why),
+                None => change_automation(tx, |automation| {
+                    automation
+                        .checkpoints
+                        .insert(id.clone(), DataCheckpoint { phase: CheckpointPhase::Saved, ..checkpoint });
+                }),
+            },
+            Some(CheckpointStep::BeginRestore) => match checkpoints::of(tx, id).cloned() {
+                Some(saved) => stop(tx, id, DataCheckpoint { phase: CheckpointPhase::Restoring, ..saved }),
+                None => Ok(()),
+            },
+            Some(CheckpointStep::Restore(_) | CheckpointStep::Discard(_)) => {
+                change_automation(tx, |automation| drop(automation.checkpoints.remove(id)))
+            }
+        });
+        Ok(update.await?)
+    }
+}

@@ -1,0 +1,185 @@
+//! Takes a move from the request to its end.
+//!
+//! At every moment one copy is complete and at most one can be mounted. The source's is sealed before the last pass, and
+//! the target's only gets its name after the switch. A failure before the switch, also that of the leader, reverts the
+//! move; after it, the steps are repeated until the nodes have taken them.
+
+use std::time::Duration;
+
+use hoist_proto::{
+    id::NodeId,
+    spec::{MovePhase, NodeState, TaskState, VolumeFacts, VolumeMove, VolumeStep, VolumeStepError},
+};
+use hoist_toolbox::chain;
+use tokio::time::{Instant, sleep};
+
+use super::{ControlApi, ControlError};
+use crate::placement::moves::tasks_with;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The users are stopped after this many passes, or once a pass is this small or no smaller than the one before.
+const MAX_LIVE_PASSES: usize = 5;
+const SMALL_PASS_BYTES: u64 = 16 << 20;
+/// Longer than the nodes take to report their volumes, so that no earlier report is believed after the move.
+const INVENTORY_DELAY: Duration = Duration::from_millis(1500);
+
+/// How the leader reaches the volumes of nodes. Every request ends when its node is down.
+pub trait VolumeNodes {
+    fn examine(&self, node: &NodeId, volumes: &[String]) -> impl Future<Output = Result<VolumeFacts, VolumeStepError>>;
+
+    fn step(&self, node: &NodeId, step: VolumeStep) -> impl Future<Output = Result<(), VolumeStepError>>;
+
+    /// Returns the number of bytes that were sent.
+    fn copy(&self, id: &str, moving: &VolumeMove, pass: CopyPass)
+    -> impl Future<Output = Result<u64, VolumeStepError>>;
+
+    /// Tells users what a move is doing between its passes.
+    fn report(&self, id: &str, state: &str);
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyPass {
+    First { bytes: u64 },
+    Changes,
+    Last,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeWorkError {
+    #[error(transparent)]
+    Step(#[from] VolumeStepError),
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    #[error("its node is down")]
+    NodeDown,
+}
+
+impl ControlApi {
+    /// Takes a move from whatever phase it is in to its end.
+    pub async fn carry_out_move(&self, id: &str, nodes: &impl VolumeNodes) {
+        let stored = || self.inner.store.view(|tables| tables.automation()?.moves.get(id).cloned());
+        let mut failure = "the leader has changed".to_owned();
+        while let Some(moving) = stored() {
+            let (phase, mover) = (moving.phase, Mover { control: self, nodes, id, moving });
+            let result = match phase {
+                MovePhase::Requested => mover.copy().await,
+                MovePhase::Copying | MovePhase::Stopping => {
+                    mover.advance(phase, Some(MovePhase::Reverting), Some(&failure)).await
+                }
+                MovePhase::Switched => mover.activate().await,
+                MovePhase::Finishing => mover.finish().await,
+                MovePhase::Reverting => mover.revert().await,
+            };
+            let Err(error) = result else { continue };
+            tracing::info!(volumes = ?mover.moving.volumes, ?phase, error = chain(&error), "a step of a move has failed");
+            if phase == MovePhase::Requested {
+                failure = chain(&error);
+            }
+            if stored().is_some_and(|moving| moving.phase == phase) {
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Waits until the tasks with these volumes that were told to stop have done so.
+    pub async fn wait_for_stopping_users(&self, node: &NodeId, volumes: &[String]) -> Result<(), VolumeWorkError> {
+        while self
+            .inner
+            .store
+            .view(|tables| tasks_with(tables, node, volumes).any(|task| task.desired > TaskState::Running))
+        {
+            if !self.node(node.as_str()).is_ok_and(|node| node.status.state != NodeState::Down) {
+                return Err(VolumeWorkError::NodeDown);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+struct Mover<'a, N> {
+    control: &'a ControlApi,
+    nodes: &'a N,
+    id: &'a str,
+    moving: VolumeMove,
+}
+
+impl<N: VolumeNodes> Mover<'_, N> {
+    async fn advance(
+        &self,
+        from: MovePhase,
+        to: Option<MovePhase>,
+        failure: Option<&str>,
+    ) -> Result<(), VolumeWorkError> {
+        Ok(self.control.advance_move(self.id, from, to, failure).await?)
+    }
+
+    async fn step(
+        &self,
+        node: &NodeId,
+        step: impl FnOnce(String, Vec<String>) -> VolumeStep,
+    ) -> Result<(), VolumeStepError> {
+        self.nodes.step(node, step(self.id.to_owned(), self.moving.volumes.clone())).await
+    }
+
+    fn has_source(&self) -> bool {
+        self.control.node(self.moving.from.as_str()).is_ok()
+    }
+
+    /// Everything up to the switch.
+    async fn copy(&self) -> Result<(), VolumeWorkError> {
+        let VolumeMove { volumes, from, to, .. } = &self.moving;
+        let pass = |pass| self.nodes.copy(self.id, &self.moving, pass);
+        self.advance(MovePhase::Requested, Some(MovePhase::Copying), None).await?;
+        let facts = self.nodes.examine(from, volumes).await?;
+        self.step(to, |_, volumes| VolumeStep::CheckRoom { volumes, bytes: facts.bytes }).await?;
+        let (mut sent, mut began) = (pass(CopyPass::First { bytes: facts.bytes }).await?, Instant::now());
+        for _ in 1..MAX_LIVE_PASSES {
+            began = Instant::now();
+            let before = std::mem::replace(&mut sent, pass(CopyPass::Changes).await?);
+            if sent <= SMALL_PASS_BYTES || sent >= before {
+                break;
+            }
+        }
+
+        // The last pass reads about as much as the one before it.
+        self.nodes.report(self.id, &format!("Stopping its services for about {} s", began.elapsed().as_secs() + 1));
+        self.advance(MovePhase::Copying, Some(MovePhase::Stopping), None).await?;
+        self.control.wait_for_stopping_users(from, volumes).await?;
+        self.step(from, |id, volumes| VolumeStep::Seal { id, volumes }).await?;
+        pass(CopyPass::Last).await?;
+        self.step(to, |id, _| VolumeStep::Keep { id, facts }).await?;
+        self.advance(MovePhase::Stopping, Some(MovePhase::Switched), None).await
+    }
+
+    async fn activate(&self) -> Result<(), VolumeWorkError> {
+        self.nodes.report(self.id, "Switching");
+        match self.step(&self.moving.to, |id, volumes| VolumeStep::Activate { id, volumes }).await {
+            Ok(()) => self.advance(MovePhase::Switched, Some(MovePhase::Finishing), None).await,
+            // No task has used the target's copy, and the source's is still complete.
+            Err(error @ VolumeStepError::Refused { .. }) => {
+                self.advance(MovePhase::Switched, Some(MovePhase::Reverting), Some(&error.to_string())).await
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn finish(&self) -> Result<(), VolumeWorkError> {
+        if self.has_source() {
+            self.step(&self.moving.from, |id, volumes| VolumeStep::Retire { id, volumes }).await?;
+        }
+        sleep(INVENTORY_DELAY).await;
+        self.advance(MovePhase::Finishing, None, None).await
+    }
+
+    async fn revert(&self) -> Result<(), VolumeWorkError> {
+        let abandon = |id, volumes| VolumeStep::Abandon { id, volumes };
+        // A target that does not answer has nothing that can be mounted.
+        let (at_source, _) = tokio::join!(self.step(&self.moving.from, abandon), self.step(&self.moving.to, abandon));
+        if self.has_source() {
+            at_source?;
+        }
+        self.advance(MovePhase::Reverting, None, None).await
+    }
+}

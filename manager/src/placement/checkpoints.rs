@@ -1,0 +1,97 @@
+//! Updates with `undo_data`: what is to be done next with the copy of a service's volumes. It follows from the store
+//! alone, so tasks wait from the very transaction that begins an update or a rollback.
+
+use hoist_proto::{
+    id::ServiceId,
+    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, UpdateState},
+};
+use hoist_store::{StoreError, Tables, Tx};
+
+use crate::tasks::undoes_data;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CheckpointStep {
+    /// The service is to be stopped, because it has a new image.
+    Begin,
+    Save(DataCheckpoint),
+    /// The service is to be stopped, because it has another definition than the one that never became ready.
+    BeginRestore,
+    Restore(DataCheckpoint),
+    Discard(DataCheckpoint),
+}
+
+pub(crate) fn of<'a>(tables: &'a Tables, service: &ServiceId) -> Option<&'a DataCheckpoint> {
+    tables.automation()?.checkpoints.get(service)
+}
+
+fn has_state(service: &Service, state: UpdateState) -> bool {
+    service.update.as_ref().is_some_and(|update| update.state == state)
+}
+
+fn is_changing_image(service: &Service) -> bool {
+    undoes_data(service) && has_state(service, UpdateState::Updating)
+}
+
+pub(crate) fn next_step(tables: &Tables, id: &ServiceId) -> Option<CheckpointStep> {
+    let service = tables.services().get(id).filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
+    let is_changing = service.is_some_and(|service| is_changing_image(service));
+    let Some(checkpoint) = of(tables, id).cloned() else { return is_changing.then_some(CheckpointStep::Begin) };
+    let is_tried = service.is_some_and(|service| service.spec_hash == checkpoint.spec_hash);
+    match (checkpoint.phase, is_tried) {
+        (CheckpointPhase::Saving, true) => Some(CheckpointStep::Save(checkpoint)),
+        (CheckpointPhase::Saved, true) => None,
+        (CheckpointPhase::Saved, false) => Some(CheckpointStep::BeginRestore),
+        (CheckpointPhase::Restoring, _) => Some(CheckpointStep::Restore(checkpoint)),
+        (CheckpointPhase::Obsolete, true) if is_changing => None,
+        (CheckpointPhase::Saving | CheckpointPhase::Obsolete, _) => Some(CheckpointStep::Discard(checkpoint)),
+    }
+}
+
+/// Returns why the tasks of a service may not start.
+pub(crate) fn why_held(tables: &Tables, id: &ServiceId) -> Option<&'static str> {
+    const SAVING: &str = "waiting until its volumes have been copied";
+    match next_step(tables, id)? {
+        CheckpointStep::Begin | CheckpointStep::Save(_) => Some(SAVING),
+        CheckpointStep::BeginRestore | CheckpointStep::Restore(_) => {
+            Some("waiting until its volumes have been restored")
+        }
+        CheckpointStep::Discard(_) => {
+            tables.services().get(id).filter(|service| is_changing_image(service)).map(|_| SAVING)
+        }
+    }
+}
+
+/// Returns whether a volume has a copy that may yet be restored.
+pub(crate) fn covers(tables: &Tables, name: &str) -> bool {
+    let checkpoints = tables.automation().into_iter().flat_map(|automation| automation.checkpoints.values());
+    checkpoints.flat_map(|checkpoint| checkpoint.volumes.values().flatten()).any(|volume| volume == name)
+}
+
+/// Makes the copies obsolete whose services have passed a check, or else have completed their update. This belongs in
+/// the transaction that records either, because the next one may remove the task.
+pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+    let Some(automation) = tx.automation().cloned() else { return Ok(()) };
+    for (id, checkpoint) in automation
+        .checkpoints
+        .iter()
+        .filter(|(_, saved)| matches!(saved.phase, CheckpointPhase::Saved | CheckpointPhase::Restoring))
+    {
+        let is_complete = tx.services().get(id).is_some_and(|service| {
+            service.spec_hash == checkpoint.spec_hash && has_state(service, UpdateState::Completed)
+        });
+        let has_passed = tx.tasks_of(id).any(|task| {
+            *task.spec_hash == *checkpoint.spec_hash
+                && task.status.health != HealthState::None
+                && task.status.running_since.is_some()
+                && !checkpoint.earlier_tasks.contains(&task.id)
+        });
+        if is_complete || has_passed {
+            tx.modify::<Automation>(&automation.id, |automation| {
+                automation
+                    .checkpoints
+                    .insert(id.clone(), DataCheckpoint { phase: CheckpointPhase::Obsolete, ..checkpoint.clone() });
+            })?;
+        }
+    }
+    Ok(())
+}

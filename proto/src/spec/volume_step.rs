@@ -1,0 +1,90 @@
+//! The steps of moves, backups and restores that the leader asks a node to take.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{BackupPolicy, BackupTarget};
+
+/// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move or of a [`super::DataCheckpoint`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeStep {
+    /// Returns [`VolumeFacts`]; fails if a container has a volume mounted that the cluster cannot stop.
+    Examine {
+        volumes: Vec<String>,
+    },
+    CheckRoom {
+        volumes: Vec<String>,
+        bytes: u64,
+    },
+    Seal {
+        id: String,
+        volumes: Vec<String>,
+    },
+    Keep {
+        id: String,
+        facts: VolumeFacts,
+    },
+    Activate {
+        id: String,
+        volumes: Vec<String>,
+    },
+    Retire {
+        id: String,
+        volumes: Vec<String>,
+    },
+    Abandon {
+        id: String,
+        volumes: Vec<String>,
+    },
+    SaveCheckpoint {
+        id: String,
+        volumes: Vec<String>,
+    },
+    EndCheckpoint {
+        id: String,
+        volumes: Vec<String>,
+        restores: bool,
+    },
+    /// Makes the copy that the next backup with `mode: stop` uploads.
+    Stage {
+        volume: String,
+    },
+    /// Returns the id of the snapshot.
+    Backup {
+        volume: String,
+        target: BackupTarget,
+        policy: BackupPolicy,
+    },
+    /// Returns where the replaced files are.
+    Restore {
+        volume: String,
+        target: BackupTarget,
+        snapshot: String,
+        may_replace: bool,
+    },
+    Progress {
+        volume: String,
+    },
+    HasRestic,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct VolumeFacts {
+    /// Of all volumes together.
+    pub bytes: u64,
+    /// By the name of the volume.
+    pub labels: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+/// Why a step was not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeStepError {
+    /// The node has answered with an error.
+    #[error("node {node}: {why}")]
+    Refused { node: String, why: String },
+    /// It may have taken the step all the same.
+    #[error("node {node} does not answer: {why}")]
+    NoAnswer { node: String, why: String },
+}
