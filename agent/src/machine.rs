@@ -57,6 +57,12 @@ pub trait Machine: Containers {
         None
     }
 
+    /// Completes when a volume outside of projects has labels for moves or backups. Until then, a standalone machine reports
+    /// no inventory.
+    async fn wait_for_volume_settings(&self) {
+        std::future::pending().await
+    }
+
     /// Completes when [`Self::inventory`] may have changed.
     async fn wait_for_inventory(&self) {
         std::future::pending().await

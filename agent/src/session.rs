@@ -160,10 +160,18 @@ async fn report_inventory(
     machine: &dyn Machine,
     mut reported: Option<Inventory>,
 ) -> Status {
-    while reported.is_some() {
-        machine.wait_for_inventory().await;
+    if reported.is_none() {
+        machine.wait_for_volume_settings().await;
+    }
+    loop {
+        if reported.is_some() {
+            machine.wait_for_inventory().await;
+        }
         let inventory = machine.inventory().await;
-        if inventory.is_none() || inventory == reported {
+        if inventory.is_none() {
+            break;
+        }
+        if inventory == reported {
             continue;
         }
         let request = ReportInventoryRequest { session_id: session.to_owned(), inventory: inventory.clone() };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use futures_util::future::BoxFuture;
 use hoist_engine::ClusterData;
 use hoist_proto::{
-    label::TASK_SERVICE,
+    label::{self, TASK_SERVICE},
     spec::{ContainerSpec, FileContent, Mount, ResourcesInUse, VolumeSpec},
     wire::{FindBlobRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
@@ -28,6 +28,14 @@ pub(super) async fn ask<T>(call: impl Future<Output = Result<tonic::Response<T>,
 }
 
 impl EngineMachine {
+    pub(super) async fn has_volume_settings(&self) -> bool {
+        let store = self.inner.engine.volumes().clone();
+        let mut labels = blocking(move || store.list()).await.into_iter().map(|volume| volume.labels);
+        labels.any(|labels| {
+            !labels.contains_key(label::PROJECT) && labels.keys().any(|label| VolumeSpec::is_setting(label))
+        })
+    }
+
     pub(super) async fn take_inventory(&self) -> Inventory {
         let store = self.inner.engine.volumes().clone();
         let volumes = blocking(move || store.list()).await.into_iter();

@@ -274,6 +274,12 @@ impl Machine for EngineMachine {
         Some(self.take_inventory().await)
     }
 
+    async fn wait_for_volume_settings(&self) {
+        while !self.has_volume_settings().await {
+            self.inner.volumes_changed.notified().await;
+        }
+    }
+
     async fn wait_for_inventory(&self) {
         let _ = tokio::time::timeout(ROUTE_POLL_INTERVAL, self.inner.volumes_changed.notified()).await;
     }

@@ -3,11 +3,11 @@
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, UpdateState},
+    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, UpdateState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use crate::tasks::undoes_data;
+use crate::tasks::is_changing_image;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckpointStep {
@@ -22,14 +22,6 @@ pub enum CheckpointStep {
 
 pub(crate) fn of<'a>(tables: &'a Tables, service: &ServiceId) -> Option<&'a DataCheckpoint> {
     tables.automation()?.checkpoints.get(service)
-}
-
-fn has_state(service: &Service, state: UpdateState) -> bool {
-    service.update.as_ref().is_some_and(|update| update.state == state)
-}
-
-fn is_changing_image(service: &Service) -> bool {
-    undoes_data(service) && has_state(service, UpdateState::Updating)
 }
 
 pub(crate) fn next_step(tables: &Tables, id: &ServiceId) -> Option<CheckpointStep> {
@@ -77,7 +69,8 @@ pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         .filter(|(_, saved)| matches!(saved.phase, CheckpointPhase::Saved | CheckpointPhase::Restoring))
     {
         let is_complete = tx.services().get(id).is_some_and(|service| {
-            service.spec_hash == checkpoint.spec_hash && has_state(service, UpdateState::Completed)
+            service.spec_hash == checkpoint.spec_hash
+                && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Completed)
         });
         let has_passed = tx.tasks_of(id).any(|task| {
             *task.spec_hash == *checkpoint.spec_hash

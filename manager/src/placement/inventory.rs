@@ -189,9 +189,9 @@ pub(crate) fn record_settings(
     settings: &BTreeMap<String, BTreeMap<String, String>>,
 ) -> Result<(), StoreError> {
     let with_settings = |volume: &ClusterVolume| {
-        let (mut changed, labels) = (volume.clone(), settings.get(&volume.spec.name));
-        changed.spec.take_settings(labels.unwrap_or(&BTreeMap::new()));
-        ((labels.is_some() || volume.noted) && changed != *volume).then_some(changed)
+        let mut changed = volume.clone();
+        changed.spec.take_settings(settings.get(&volume.spec.name)?);
+        (changed != *volume).then_some(changed)
     };
     let own = tx.volumes().iter().filter(|volume| {
         volume.external && volume.nodes.last() == Some(node) && moves::move_of(tx, &volume.spec.name).is_none()

@@ -39,6 +39,11 @@ pub(crate) fn undoes_data(service: &Service) -> bool {
         && service.previous.as_ref().is_some_and(|previous| differs(&previous.task))
 }
 
+/// Whether an update is in progress whose failure would restore the volumes.
+pub(crate) fn is_changing_image(service: &Service) -> bool {
+    undoes_data(service) && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+}
+
 /// Returns the service as it begins to return to an earlier definition.
 pub(crate) fn rolled_back(service: &Service, previous: ServiceSpec, now: Timestamp, why: String) -> Service {
     let update = UpdateStatus { state: UpdateState::RollbackStarted, started: now, completed: None, message: why };

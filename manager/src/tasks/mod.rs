@@ -18,7 +18,9 @@ use hoist_store::{RecordIndex, Tables};
 
 use crate::marks::MOVED_SPEC_HASH;
 
-pub(crate) use definition::{is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, with_rollback};
+pub(crate) use definition::{
+    is_changing_image, is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, with_rollback,
+};
 pub(crate) use dependency::{
     DependencyState, dependency_state, may_start, started_with, stops_after_others, updated_dependency, waited_for,
 };

@@ -196,7 +196,13 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                 planner.planned.writes.volumes.push(volume);
                 id
             }
-            Some(there) if wanted.external => there.id.clone(),
+            Some(there) if wanted.external => {
+                // Without settings in this file, it keeps those of its owner.
+                let mut kept = (*there).clone();
+                kept.spec.take_settings(&wanted.spec.labels);
+                planner.planned.writes.volumes.extend((has_settings && kept != *there).then_some(kept));
+                there.id.clone()
+            }
             // The volume was previously used by a service outside of any project.
             Some(there) if there.noted => {
                 planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");
@@ -227,10 +233,7 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                     ));
                 }
                 let mut kept = ClusterVolume { removing: false, ..(*there).clone() };
-                // An external volume may have labels of its own.
-                if has_settings || !wanted.external {
-                    kept.spec.take_settings(&wanted.spec.labels);
-                }
+                kept.spec.take_settings(&wanted.spec.labels);
                 if kept != *there {
                     planner.planned.writes.volumes.push(kept);
                 }

@@ -113,6 +113,9 @@ fn service_up(
     if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && running > wanted {
         return OperationProgress::Pending(format!("{name} has more containers than requested"));
     }
+    if tasks::is_changing_image(service) {
+        pending = pending.or(Some(format!("the update of {name} may yet be undone")));
+    }
     pending.map_or(OperationProgress::Done, OperationProgress::Pending)
 }
 
@@ -134,7 +137,7 @@ fn is_rolled_back(service: &Service, task: &Task) -> bool {
     failed
         && service.previous.is_some()
         && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
-        && service.spec.update.as_ref().is_some_and(|update| update.failure_action == FailureAction::Rollback)
+        && tasks::update_config(service).failure_action == FailureAction::Rollback
 }
 
 /// Returns the names of the services whose health another one of these services waits for.
