@@ -162,11 +162,15 @@ async fn serve(
     };
     let router = hoist_api::router(components.state.clone());
     components.state.member.set_node_api(hoist_api::node_api(router.clone()));
+    let dashboard = Arc::new(hoist_dashboard::DashboardServer::new(components.state.clone(), router.clone()));
+    // Containers matter more than the dashboard, so the daemon starts without it.
+    if let Some(wanted) = &settings.dashboard
+        && let Err(error) = dashboard.open_configured(wanted).await
+    {
+        tracing::error!(%error, "cannot open the dashboard");
+    }
     // The value was not set before, so setting it cannot fail.
-    let _ = components
-        .state
-        .dashboard
-        .set(Arc::new(hoist_dashboard::DashboardServer::new(components.state.clone(), router.clone())));
+    let _ = components.state.dashboard.set(dashboard);
     components.state.tasks.spawn(hoist_automation::run(components.state.clone()));
     hoist_api::expire_replaced_volumes(&components.state);
     let mut servers = tokio::task::JoinSet::new();

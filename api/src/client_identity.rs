@@ -52,6 +52,11 @@ impl ClientIdentity {
         }
     }
 
+    /// Returns the daemon's own user, for what its settings ask for.
+    pub fn of_daemon() -> Self {
+        Self { uid: Some(rustix::process::geteuid().as_raw()), ..Self::default() }
+    }
+
     /// Returns the client on the socket that is open to everyone, or `None` if the kernel does not identify it.
     pub async fn unprivileged(stream: &UnixStream) -> Option<Self> {
         let credentials = stream.peer_cred().ok()?;

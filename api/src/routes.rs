@@ -169,6 +169,7 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/files", || post(hoist::projects::missing_files)),
     here("/hoist/v1/node/condition", || get(hoist::node_reports::condition)),
     here("/hoist/v1/node/cpu", || post(hoist::node_reports::cpu)),
+    here("/hoist/v1/node/usage", || get(hoist::node_usage::usage)),
     here("/hoist/v1/images/fetch", || post(hoist::distribution::fetch)),
     here("/hoist/v1/images/transfers", || get(hoist::distribution::transfers)),
     leader("/hoist/v1/images/distribute", || post(hoist::distribution::distribute)),

@@ -5,14 +5,18 @@ use clap::{Command, CommandFactory};
 use super::args::Cli;
 
 /// The groups' headings, by the commands' `display_order`.
-const COMMAND_GROUPS: [(usize, &str); 6] = [
+const COMMAND_GROUPS: [(usize, &str); 7] = [
     (1, "Compose projects"),
     (2, "Common commands"),
+    (7, "Jobs and GPUs (sbatch, srun, squeue and others work as in Slurm)"),
     (3, "Containers"),
     (4, "Images"),
     (5, "Management commands"),
     (6, "Hoist itself"),
 ];
+
+const HELP_WIDTH: usize = 80;
+const FLAG_WIDTH: usize = 23;
 
 /// Returns whether a command line requests the top-level help.
 pub fn is_requested(words: &[std::ffi::OsString]) -> bool {
@@ -21,6 +25,18 @@ pub fn is_requested(words: &[std::ffi::OsString]) -> bool {
         [word] => word == "--help" || word == "-h",
         _ => false,
     }
+}
+
+/// Returns a name with its description, which is wrapped beside it.
+fn entry(name: &str, width: usize, about: &str) -> String {
+    let (mut out, mut line) = (String::new(), format!("  {name:<width$} "));
+    for word in about.split(' ') {
+        if line.chars().count() + word.chars().count() >= HELP_WIDTH {
+            out += &(std::mem::replace(&mut line, " ".repeat(width + 3)) + "\n");
+        }
+        line += &format!(" {word}");
+    }
+    out + &line + "\n"
 }
 
 /// Returns the help text.
@@ -35,7 +51,7 @@ pub fn overview() -> String {
         out.push_str(&format!("\n{head}:\n"));
         for command in cli.get_subcommands().filter(shown).filter(|command| command.get_display_order() == order) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            out.push_str(&format!("  {:<width$}  {}\n", command.get_name(), about.trim_end_matches('.')));
+            out.push_str(&entry(command.get_name(), width, about.trim_end_matches('.')));
         }
     }
     out.push_str("\nOptions:\n");
@@ -49,7 +65,7 @@ pub fn overview() -> String {
             let name = arg.get_value_names().and_then(|names| names.first()).map(ToString::to_string);
             flag.push_str(&format!(" <{}>", name.unwrap_or_default()));
         }
-        out.push_str(&format!("  {flag:<18}  {}\n", arg.get_help().map(ToString::to_string).unwrap_or_default()));
+        out.push_str(&entry(&flag, FLAG_WIDTH, &arg.get_help().map(ToString::to_string).unwrap_or_default()));
     }
     if let Some(examples) = cli.get_after_help() {
         out.push_str(&format!("\n{examples}\n"));

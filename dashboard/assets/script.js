@@ -18,14 +18,28 @@
     const same = focused && [...now.querySelectorAll("a, button, summary, [tabindex]")].find((one) => key(one) === key(focused));
     same?.focus({ preventScroll: true });
   }
+  // Without the daemon, what the page shows may be outdated.
+  let lostAt = null, retry = 0;
+  function connected(is) {
+    lostAt = is ? null : lostAt ?? new Date();
+    const banner = find("#offline");
+    banner.hidden = is;
+    if (!is) banner.textContent = `Not connected since ${lostAt.toLocaleTimeString()}. This page may be outdated.`;
+    document.body.classList.toggle("offline", !is);
+    clearTimeout(retry);
+    if (!is) retry = setTimeout(refresh, 2000);
+  }
   let busy = false, again = false;
   async function refresh() {
     again = busy;
     if (busy) return;
     busy = true;
     try {
-      const answer = await fetch(location.href);
+      const answer = await fetch(location.href, { signal: AbortSignal.timeout(10000) });
       if (answer.status === 401) return location.reload();
+      // A proxy answers with 502 to 504 in place of the daemon.
+      connected(answer.status < 502);
+      if (!lostAt) listen();
       if (answer.ok) {
         const fresh = new DOMParser().parseFromString(await answer.text(), "text/html");
         document.title = fresh.title;
@@ -36,7 +50,7 @@
         });
       }
     } catch {
-      // The event stream connects again on its own, and then says that something has changed.
+      connected(false);
     } finally {
       busy = false;
     }
@@ -67,7 +81,7 @@
   // On narrow screens, the menu scrolls.
   find(".menu [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
   document.addEventListener("keydown", (event) => {
-    if (event.key !== "/" || event.ctrlKey || event.altKey || event.metaKey || event.target.closest("input, select, .terminal")) return;
+    if (event.key !== "/" || event.ctrlKey || event.altKey || event.metaKey || event.target.closest("input, select, textarea, .terminal")) return;
     event.preventDefault();
     find(".find input").focus();
   });
@@ -76,9 +90,13 @@
   let stream = null;
   function listen() {
     if (stream || document.hidden || !find(".part") || "still" in document.body.dataset) return;
-    const since = log ? `?log=${document.body.dataset.log}&since=${encodeURIComponent(log.dataset.since)}` : "";
+    const since = log ? `?log=${encodeURIComponent(document.body.dataset.log)}&since=${encodeURIComponent(log.dataset.since)}` : "";
     stream = new EventSource("/live" + since);
     stream.addEventListener("change", refresh);
+    stream.addEventListener("error", () => {
+      hush();
+      retry = setTimeout(refresh, 1000);
+    });
     stream.addEventListener("log", (event) => {
       log.dataset.since = event.lastEventId;
       add(JSON.parse(event.data));
@@ -93,8 +111,17 @@
     if (find(".part") && !("still" in document.body.dataset)) refresh();
     listen();
   });
+  // A link that is cut reports no error.
+  setInterval(() => stream && refresh(), 30000);
   addEventListener("pagehide", hush);
   addEventListener("pageshow", listen);
+
+  // An editor grows with its text, so that the numbers stay beside their lines.
+  document.querySelectorAll(".editor textarea").forEach((text) =>
+    text.addEventListener("input", () => {
+      text.rows = text.value.split("\n").length + 2;
+      text.previousElementSibling.textContent = Array.from({ length: text.rows }, (_, line) => line + 1).join("\n");
+    }));
 
   const box = find("#terminal");
   if (!box) return;

@@ -3,8 +3,11 @@
 pub mod attention;
 pub mod containers;
 pub mod disk;
+pub mod edited_files;
 pub mod gpu_day;
 pub mod image_updates;
 pub mod listed;
+pub mod other_nodes;
 pub mod project_files;
 pub mod services;
+pub mod usage_charts;

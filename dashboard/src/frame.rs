@@ -17,12 +17,19 @@ use crate::{
 /// The pages in the menu: path, name.
 const MENU_ITEMS: [&[(&str, &str)]; 3] = [
     &[("/", "Overview"), ("/containers", "Containers"), ("/services", "Services"), ("/projects", "Projects")],
-    &[("/logs", "Logs"), ("/events", "Events"), ("/jobs", "Jobs"), ("/gpus", "GPUs")],
+    &[
+        ("/logs", "Logs"),
+        ("/events", "Events"),
+        ("/notifications", "Notifications"),
+        ("/jobs", "Jobs"),
+        ("/gpus", "GPUs"),
+    ],
     &[
         ("/images", "Images"),
         ("/volumes", "Volumes"),
         ("/networks", "Networks"),
         ("/routes", "Routes"),
+        ("/backups", "Backups"),
         ("/nodes", "Nodes"),
         ("/disk", "Disk"),
     ],
@@ -36,7 +43,7 @@ pub struct PageContent {
     pub menu: &'static str,
     /// HTML rendered by templates.
     pub body: String,
-    /// A container whose log the page follows.
+    /// What the page follows the logs of; see [`crate::merged_log::sources`].
     pub log: String,
     /// Whether automatic refresh is disabled, because the page is expensive to render.
     pub is_still: bool,
@@ -49,7 +56,7 @@ struct FrameTemplate<'a> {
     host: &'a str,
     menu: Vec<Vec<MenuEntry>>,
     notices: Vec<FlashNotice>,
-    may_act: bool,
+    zone: String,
 }
 
 struct MenuEntry {
@@ -118,7 +125,7 @@ impl DashboardApp {
             host: &facts.host_name,
             menu,
             notices: session.notices(),
-            may_act: session.may_act(),
+            zone: self.state.now().to_zoned(jiff::tz::TimeZone::system()).strftime("%Z").to_string(),
         };
         Ok(Html(render(&frame)).into_response())
     }

@@ -39,16 +39,26 @@ const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
+tokio::task_local! {
+    static MAY_ACT: bool;
+}
+
+/// Returns whether the user for whom a page is being rendered may change anything. Templates show no button otherwise.
+pub fn may_act() -> bool {
+    MAY_ACT.try_with(|may_act| *may_act).unwrap_or(false)
+}
+
 /// Rejects requests that fail the checks, and adds the session to the others.
 pub async fn guard(With(door): With<DashboardEndpoint>, mut request: Request, next: Next) -> Response {
     let mut response = match check(&door, &request) {
         Ok(session) => {
             door.app.samples.mark_viewed();
+            let may_act = session.as_ref().is_some_and(|session| session.may_act());
             if let Some(session) = session {
                 request.extensions_mut().insert(session);
             }
             request.extensions_mut().insert(door);
-            next.run(request).await
+            MAY_ACT.scope(may_act, next.run(request)).await
         }
         Err((StatusCode::UNAUTHORIZED, ..)) if door.is_public => enter::ask("").into_response(),
         Err((status, title, text)) => (status, frame::message_page(title, text)).into_response(),
@@ -65,14 +75,14 @@ type GuardRejection = (StatusCode, &'static str, &'static str);
 
 fn check(door: &DashboardEndpoint, request: &Request) -> Result<Option<Arc<BrowserSession>>, GuardRejection> {
     let headers = request.headers();
-    // With TLS, the certificate has already verified the host name.
+    // On a public port, another name gets neither the cookie nor a session without a password.
     let host = text(headers, &header::HOST).filter(|host| door.is_public || is_ours(host)).ok_or((
         StatusCode::MISDIRECTED_REQUEST,
         "Unknown address",
         "The dashboard is not available under this host name. Run \"hoist dashboard\" for a link.",
     ))?;
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && !headers.contains_key(header::UPGRADE);
-    if !is_read && text(headers, &header::ORIGIN) != Some(format!("{}://{host}", door.scheme()).as_str()) {
+    if !is_read && text(headers, &header::ORIGIN) != Some(door.origin(host).as_str()) {
         return Err((
             StatusCode::FORBIDDEN,
             "Refused",

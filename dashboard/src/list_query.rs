@@ -31,7 +31,7 @@ impl PageQuery {
 
     /// Reads the fields of a form, which are written like a query.
     pub fn from_form(body: &str) -> Self {
-        format!("/?{body}").parse().map(|uri| Self::of(&uri)).unwrap_or_default()
+        Self { path: String::new(), pairs: serde_urlencoded::from_str(body).unwrap_or_default() }
     }
 
     /// Returns a parameter without spaces around it; empty if it is missing.

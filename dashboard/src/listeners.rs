@@ -1,7 +1,8 @@
 //! The ports that the dashboard listens on: one on the loopback address, and on request one for other machines, with TLS.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
+use axum::http::HeaderMap;
 use hoist_api::pages::IncomingConnections;
 use hoist_api::{client_identity::ClientIdentity, error::ApiError};
 use hoist_link::PeerConnection;
@@ -24,15 +25,31 @@ const MAX_CONCURRENT_HANDSHAKES: usize = 64;
 pub struct DashboardEndpoint {
     pub app: DashboardApp,
     pub port: u16,
-    /// Whether the port serves other machines, with TLS and with passwords instead of links.
+    /// Whether the port serves other machines, with passwords instead of links.
     pub is_public: bool,
+    pub proxy: Option<ReverseProxy>,
     /// The user who opened the port. Users who sign in with a password act as this user.
     pub peer: ClientIdentity,
 }
 
+/// A proxy in front of the public port, which does the TLS.
+#[derive(Debug, Clone)]
+pub struct ReverseProxy {
+    /// `https://HOST[:PORT]`; `None` if the proxy passes the browser's `Host` on.
+    pub origin: Option<String>,
+}
+
 impl DashboardEndpoint {
-    pub fn scheme(&self) -> &'static str {
-        if self.is_public { "https" } else { "http" }
+    /// Returns the origin of the dashboard's own pages, for a request with this `Host`.
+    pub fn origin(&self, host: &str) -> String {
+        let configured = self.proxy.as_ref().and_then(|proxy| proxy.origin.clone());
+        configured.unwrap_or_else(|| format!("{}://{host}", if self.is_public { "https" } else { "http" }))
+    }
+
+    /// Returns the client of a request. A proxy appends it to `X-Forwarded-For`; earlier entries are the client's own claims.
+    pub fn client(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
+        let forwarded = headers.get_all("x-forwarded-for").iter().next_back().filter(|_| self.proxy.is_some());
+        forwarded.and_then(|value| value.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()).unwrap_or(peer)
     }
 
     /// Returns the cookie's name. Several daemons may have a dashboard each, on different ports of one name.
@@ -81,7 +98,7 @@ pub fn with_tls(app: &DashboardApp, listener: TcpListener, acceptor: TlsAcceptor
     let accepting = async move {
         let places = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
         while let Ok(place) = places.clone().acquire_owned().await {
-            let Ok((stream, _)) = listener.accept().await else {
+            let Ok((stream, address)) = listener.accept().await else {
                 // Probably out of file descriptors: some connections must end first.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -91,7 +108,7 @@ pub fn with_tls(app: &DashboardApp, listener: TcpListener, acceptor: TlsAcceptor
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             tasks.spawn(async move {
                 if let Ok(Ok(stream)) = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-                    let _ = sender.send(PeerConnection::anonymous(stream)).await;
+                    let _ = sender.send((PeerConnection::anonymous(stream), address)).await;
                 }
                 drop(place);
             });

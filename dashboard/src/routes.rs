@@ -11,6 +11,8 @@ use crate::{frame::file, guard::guard, listeners::DashboardEndpoint, live, pages
 
 /// The maximum size of a request body; forms are small.
 const MAX_FORM_BYTES: usize = 32 << 10;
+/// The largest compose file, when every byte is percent-encoded.
+const MAX_EDITOR_BYTES: usize = 24 << 20;
 
 pub fn routes(door: DashboardEndpoint) -> Router {
     let app = door.app.clone();
@@ -30,16 +32,29 @@ pub fn routes(door: DashboardEndpoint) -> Router {
         .route("/terminals/{id}/socket", get(terminals::socket))
         .route("/tasks/{id}", get(services::task))
         .route("/services", get(services::list))
-        .route("/services/{id}", get(services::show))
+        .route("/services/{id}", get(service::show))
+        .route("/services/{id}/logs", get(service::logs))
+        .route("/services/{id}/{verb}", post(service::change))
         .route("/routes", get(routes::list))
+        .route("/backups", get(backups::list))
+        .route("/backups/{volume}", post(backups::run))
+        .route("/notifications", get(notifications::list))
+        .route("/notifications/{name}", post(notifications::test))
         .route("/projects", get(projects::show))
         .route("/projects/{name}", get(project::show))
         .route("/projects/{name}/changes", get(project::changes))
+        .route("/projects/{name}/history", get(project::history))
+        .route("/projects/{name}/logs", get(project::logs))
+        .route(
+            "/projects/{name}/files",
+            get(project_editor::show).post(project_editor::submit).layer(DefaultBodyLimit::max(MAX_EDITOR_BYTES)),
+        )
         .route("/projects/{name}/{verb}", post(project::change))
         .route("/logs", get(logs::show))
         .route("/events", get(events::show))
         .route("/jobs", get(jobs::list))
-        .route("/jobs/{name}", get(jobs::show))
+        .route("/submit", get(job_form::show).post(job_form::submit))
+        .route("/jobs/{name}", get(job::show))
         .route("/jobs/{name}/{verb}", post(jobs::change))
         .route("/gpus", get(gpus::show))
         .route("/images", get(images::show))
@@ -48,6 +63,8 @@ pub fn routes(door: DashboardEndpoint) -> Router {
         .route("/volumes/{name}", get(volume::show))
         .route("/networks", get(machines::networks))
         .route("/nodes", get(machines::nodes))
+        .route("/nodes/{id}", get(node::show))
+        .route("/nodes/{id}/{availability}", post(node::change))
         .route("/disk", get(disk::show))
         .route("/disk/measure", post(disk::measure))
         .route("/disk/clean", post(disk::clean))

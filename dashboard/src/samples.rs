@@ -1,16 +1,15 @@
-//! Measurements of this machine and its containers over the last hour.
+//! Measurements of all nodes and their containers over the last hour.
 //!
 //! One task samples for all viewers. It runs only while the dashboard is open, less often while there are no viewers,
 //! and never for more than a small share of the time.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use hoist_engine::{ContainerListOptions, ContainerStats};
-use hoist_toolbox::blocking;
+use hoist_api::{NodeUsage, UsageCounters};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{app::DashboardApp, chart::ChartTimeRanges};
@@ -41,13 +40,6 @@ pub struct UsageSample {
     pub network: f32,
 }
 
-/// One sample of a GPU's utilisation, from 0 to 1.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct GpuSample {
-    pub busy: f32,
-    pub memory: f32,
-}
-
 /// The samples of the last hour, newest last.
 #[derive(Debug)]
 pub struct SampleHistory<T> {
@@ -58,7 +50,8 @@ pub struct SampleHistory<T> {
 /// A GPU's last hour, and how busy it was during the last day.
 #[derive(Debug, Default)]
 pub struct GpuHistory {
-    pub hour: SampleHistory<GpuSample>,
+    /// The utilisation, from 0 to 1.
+    pub hour: SampleHistory<f32>,
     day: VecDeque<(Instant, RunningMean)>,
 }
 
@@ -69,7 +62,7 @@ struct RunningMean {
 }
 
 impl GpuHistory {
-    fn add(&mut self, at: Instant, now: GpuSample) {
+    fn add(&mut self, at: Instant, now: f32) {
         self.hour.add(at, now);
         if self.day.back().is_none_or(|(began, _)| at.duration_since(*began) >= DAY_HISTORY_STEP) {
             if self.day.len() == HISTORY_POINTS {
@@ -78,7 +71,7 @@ impl GpuHistory {
             self.day.push_back((at, RunningMean::default()));
         }
         if let Some((_, mean)) = self.day.back_mut() {
-            (mean.sum, mean.count) = (mean.sum + now.busy, mean.count.saturating_add(1));
+            (mean.sum, mean.count) = (mean.sum + now, mean.count.saturating_add(1));
         }
     }
 
@@ -91,20 +84,29 @@ impl GpuHistory {
     }
 }
 
-/// The counters of the last measurement, from which rates are computed.
-#[derive(Debug, Clone, Copy)]
-struct UsageCounters {
-    at: Instant,
-    /// CPU time in nanoseconds, and bytes.
-    cpu: u64,
-    network: u64,
+/// The samples of a container or a machine, with the last counters, from which the next rates are computed.
+#[derive(Debug, Default)]
+pub struct UsageHistory {
+    last: Option<(Instant, UsageCounters)>,
+    pub samples: SampleHistory<UsageSample>,
+}
+
+#[derive(Debug, Default)]
+pub struct MachineHistory {
+    pub usage: UsageHistory,
+    /// By `KIND=NAME`.
+    pub gpus: BTreeMap<String, GpuHistory>,
+    /// The free and the total bytes.
+    pub disk: Option<(u64, u64)>,
 }
 
 #[derive(Default)]
 struct SampleData {
-    containers: HashMap<String, (Option<UsageCounters>, SampleHistory<UsageSample>)>,
-    machine: (Option<UsageCounters>, SampleHistory<UsageSample>),
-    gpus: BTreeMap<String, GpuHistory>,
+    /// By id. Those that have exited stay for an hour, for the pages of jobs.
+    containers: HashMap<String, UsageHistory>,
+    running: HashSet<String>,
+    /// By the name of the node.
+    machines: HashMap<String, MachineHistory>,
 }
 
 /// All measurements.
@@ -174,24 +176,20 @@ impl MetricsSampler {
         lock(&self.seen).is_some_and(|seen| seen.elapsed() < VIEWER_TIMEOUT)
     }
 
-    /// Returns each container's latest usage sample, by ID.
+    /// Returns each running container's latest usage sample, by ID.
     pub fn containers(&self) -> HashMap<String, UsageSample> {
-        lock(&self.data).containers.iter().map(|(id, (_, track))| (id.clone(), track.now)).collect()
+        let data = lock(&self.data);
+        data.running.iter().filter_map(|id| Some((id.clone(), data.containers.get(id)?.samples.now))).collect()
     }
 
     /// Reads the last hour of a container; `None` if it was not measured.
     pub fn container<R>(&self, id: &str, read: impl FnOnce(&SampleHistory<UsageSample>) -> R) -> Option<R> {
-        lock(&self.data).containers.get(id).map(|(_, track)| read(track))
+        lock(&self.data).containers.get(id).map(|history| read(&history.samples))
     }
 
-    /// Reads the last hour of the machine.
-    pub fn machine<R>(&self, read: impl FnOnce(&SampleHistory<UsageSample>) -> R) -> R {
-        read(&lock(&self.data).machine.1)
-    }
-
-    /// Reads the last hour and day of this machine's GPUs.
-    pub fn gpus<R>(&self, read: impl FnOnce(&BTreeMap<String, GpuHistory>) -> R) -> R {
-        read(&lock(&self.data).gpus)
+    /// Reads the history of a node, which is empty if it was not measured.
+    pub fn machine<R>(&self, node: &str, read: impl FnOnce(&MachineHistory) -> R) -> R {
+        read(lock(&self.data).machines.get(node).unwrap_or(&MachineHistory::default()))
     }
 }
 
@@ -200,13 +198,12 @@ pub async fn measure(app: &DashboardApp) {
     // Rates need two measurements, so the second one follows soon.
     let mut pause = Duration::from_secs(1);
     loop {
-        let began = Instant::now();
-        measure_once(app).await;
+        let took = measure_once(app).await;
         let watched = app.samples.is_watched();
         if watched {
             app.changes.notify();
         }
-        tokio::time::sleep(pause.max(began.elapsed() * MIN_PAUSE_FACTOR)).await;
+        tokio::time::sleep(pause.max(took * MIN_PAUSE_FACTOR)).await;
         pause = ACTIVE_SAMPLE_INTERVAL;
         if !watched {
             // A returning viewer sees fresh metrics immediately.
@@ -216,122 +213,45 @@ pub async fn measure(app: &DashboardApp) {
     }
 }
 
-async fn measure_once(app: &DashboardApp) {
-    let engine = &app.state.engine;
-    let running = engine.summaries(ContainerListOptions::default(), |container| container.id.to_string()).await;
-    let mut measured = Vec::with_capacity(running.len());
-    for id in running {
-        // The container may have exited in the meantime.
-        if let Ok(Some(stats)) = engine.stats(&id).await {
-            let network = stats.networks.values().map(|one| one.rx_bytes + one.tx_bytes).sum();
-            let counters = UsageCounters { at: Instant::now(), cpu: stats.cgroup.cpu.usage, network };
-            measured.push((id, counters, memory(&stats)));
+/// Returns the time that it took on this machine.
+async fn measure_once(app: &DashboardApp) -> Duration {
+    let began = Instant::now();
+    let own = async { (hoist_api::own_usage(&app.state).await, began.elapsed()) };
+    let ((own, took), others) = tokio::join!(own, app.ask_other_nodes::<NodeUsage>("/hoist/v1/node/usage"));
+    let (at, mut data) = (Instant::now(), lock(&app.samples.data));
+    data.running.clear();
+    for (node, usage) in others.answers.into_iter().chain([(app.own_name(), own)]) {
+        for (id, counters) in usage.containers {
+            data.running.insert(id.clone());
+            data.containers.entry(id).or_default().add(at, counters);
         }
+        let machine = data.machines.entry(node).or_default();
+        usage.machine.into_iter().for_each(|counters| machine.usage.add(at, counters));
+        usage.gpu_utilisation.into_iter().for_each(|(gpu, busy)| machine.gpus.entry(gpu).or_default().add(at, busy));
+        machine.disk = usage.disk;
     }
-    let devices = engine.devices().clone();
-    let (machine, gpus) = blocking(move || (machine(), devices.measurements())).await;
-    let at = Instant::now();
-    let mut data = lock(&app.samples.data);
-    // Containers that have exited are no longer shown.
-    let ids: std::collections::HashSet<&String> = measured.iter().map(|(id, ..)| id).collect();
-    data.containers.retain(|id, _| ids.contains(id));
-    for (id, counters, memory) in measured {
-        data.containers.entry(id).or_default().add(counters, memory);
-    }
-    if let Some((counters, memory)) = machine {
-        data.machine.add(UsageCounters { at, ..counters }, memory);
-    }
-    for one in gpus {
-        let part =
-            |used: Option<u64>, total: Option<u64>| used.zip(total).map_or(0.0, |(a, b)| a as f32 / b.max(1) as f32);
-        let figures = &one.figures;
-        let now = GpuSample {
-            busy: figures.utilisation.unwrap_or(0) as f32 / 100.0,
-            memory: part(figures.memory_used, figures.memory_total),
+    let kept_for = HOUR_HISTORY_STEP * HISTORY_POINTS as u32;
+    data.containers.retain(|_, history| history.last.is_some_and(|(last, _)| at.duration_since(last) < kept_for));
+    took
+}
+
+impl UsageHistory {
+    fn add(&mut self, at: Instant, now: UsageCounters) {
+        let Some((since, before)) = self.last.replace((at, now)) else {
+            self.samples.now.memory = now.memory;
+            return;
         };
-        data.gpus.entry(format!("{}={}", one.kind, one.name)).or_default().add(at, now);
-    }
-}
-
-trait RecordUsage {
-    fn add(&mut self, counters: UsageCounters, memory: u64);
-}
-
-impl RecordUsage for (Option<UsageCounters>, SampleHistory<UsageSample>) {
-    fn add(&mut self, counters: UsageCounters, memory: u64) {
-        let rate = |now: u64, before: u64, since: Instant| {
-            now.saturating_sub(before) as f32 / counters.at.duration_since(since).as_secs_f32().max(0.001)
+        let rate = |now: u64, before: u64| {
+            now.saturating_sub(before) as f32 / at.duration_since(since).as_secs_f32().max(0.001)
         };
-        if let Some(before) = self.0 {
-            let cpu = rate(counters.cpu, before.cpu, before.at) / 1e9;
-            let network = rate(counters.network, before.network, before.at);
-            self.1.add(counters.at, UsageSample { cpu, memory, network });
-        } else {
-            self.1.now.memory = memory;
-        }
-        self.0 = Some(counters);
+        let (cpu, network) = (rate(now.cpu, before.cpu) / 1e9, rate(now.network, before.network));
+        self.samples.add(at, UsageSample { cpu, memory: now.memory, network });
     }
-}
-
-/// Returns a container's memory usage, without reclaimable page cache.
-fn memory(stats: &ContainerStats) -> u64 {
-    let memory = &stats.cgroup.memory;
-    let cache = memory.stat.get("inactive_file").or_else(|| memory.stat.get("total_inactive_file"));
-    memory.usage.saturating_sub(cache.copied().unwrap_or(0))
-}
-
-/// Reads the machine's counters, and its memory in use.
-fn machine() -> Option<(UsageCounters, u64)> {
-    let read = |path: &str| fs_err::read_to_string(path).ok();
-    let (cpu, network) = (busy(&read("/proc/stat")?)?, traffic(&read("/proc/net/dev")?, is_physical));
-    let (total, free) = machine_memory(&read("/proc/meminfo")?);
-    Some((UsageCounters { at: Instant::now(), cpu, network }, total.saturating_sub(free)))
-}
-
-/// Returns the total busy time of all CPUs, in nanoseconds.
-fn busy(stat: &str) -> Option<u64> {
-    let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    let ticks: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-    // user, nice, system, idle, iowait, irq, softirq; the kernel counts in hundredths of a second.
-    let idle = ticks.get(3)? + ticks.get(4)?;
-    Some((ticks.iter().take(7).sum::<u64>() - idle) * 10_000_000)
-}
-
-/// Returns the machine's total and available memory, in bytes.
-pub fn machine_memory(meminfo: &str) -> (u64, u64) {
-    let field = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-        line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) * 1024
-    };
-    (field("MemTotal:"), field("MemAvailable:"))
-}
-
-/// Returns whether an interface is physical. Traffic that passes a bridge would be counted twice.
-fn is_physical(interface: &str) -> bool {
-    std::path::Path::new("/sys/class/net").join(interface).join("device").exists()
-}
-
-fn traffic(dev: &str, counts: impl Fn(&str) -> bool) -> u64 {
-    let interfaces = dev.lines().filter_map(|line| line.split_once(':'));
-    let counted = interfaces.filter(|(name, _)| counts(name.trim()));
-    let bytes = counted.map(|(_, numbers)| {
-        let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-        numbers.first().unwrap_or(&0) + numbers.get(8).unwrap_or(&0)
-    });
-    bytes.sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn proc_files_are_parsed() {
-        assert_eq!(busy("cpu  1 2 3 4 5 6 7 8 9 10\ncpu0 1 1 1\n"), Some(190_000_000));
-        assert_eq!(machine_memory("MemTotal: 10 kB\nMemFree: 1 kB\nMemAvailable: 4 kB\n"), (10240, 4096));
-        let dev = "Inter-| Receive\n face |bytes\n    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n  eth0: 10 2 0 1 0 0 0 0 30 4 0 0 0 0 0 0\n";
-        assert_eq!(traffic(dev, |name| name == "eth0"), 40);
-    }
 
     #[tokio::test(start_paused = true)]
     async fn history_has_gaps_where_samples_are_missing() {

@@ -1,4 +1,4 @@
-//! Opens and closes the dashboard's ports. No port is open until `hoist dashboard` is run.
+//! Opens and closes the dashboard's ports. No port is open unless `hoist dashboard` or the daemon's settings ask for it.
 
 use std::{net::Ipv4Addr, pin::Pin, sync::Arc, time::Duration};
 
@@ -13,15 +13,17 @@ use hoist_api::{
 use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 
 use crate::{
+    DashboardSettings,
     api::InProcessApi,
     app::{DashboardApp, DashboardState},
     changes::{self, ChangeNotifier},
     data::{disk::DiskUsageCache, image_updates::ImageUpdateCache, listed::ContainerListCache},
     guard,
-    listeners::{DashboardEndpoint, acceptor, with_tls},
+    listeners::{DashboardEndpoint, ReverseProxy, acceptor, with_tls},
     routes::routes,
     samples::{self, MetricsSampler},
     session::BrowserSessions,
+    sign_in_limit::SignInLimit,
     terminal::OpenTerminals,
     users::DashboardUsers,
     work::ProjectOperations,
@@ -66,6 +68,7 @@ impl DashboardServer {
             api: InProcessApi::new(self.state.clone(), self.router.clone()),
             users: self.users.clone(),
             sessions: BrowserSessions::default(),
+            sign_ins: SignInLimit::default(),
             samples: MetricsSampler::default(),
             changes: ChangeNotifier::default(),
             works: ProjectOperations::default(),
@@ -80,9 +83,25 @@ impl DashboardServer {
             tokio::join!(samples::measure(&background), changes::watch(&background));
         }));
         let mut running = RunningDashboard { port, public: None, serving: JoinSet::new(), app: app.clone() };
-        running.serve(IncomingConnections::plain(listener), DashboardEndpoint { app, port, is_public: false, peer });
+        running.serve(
+            IncomingConnections::plain(listener),
+            DashboardEndpoint { app, port, is_public: false, proxy: None, peer },
+        );
         tracing::info!(port, "the dashboard is open on 127.0.0.1");
         Ok(running)
+    }
+
+    /// Opens the ports that the daemon's settings name.
+    ///
+    /// # Errors
+    /// Fails if a port is in use, or the certificate cannot be read.
+    pub async fn open_configured(&self, settings: &DashboardSettings) -> Result<(), ApiError> {
+        let (peer, mut running) = (ClientIdentity::of_daemon(), self.running.lock().await);
+        let open = running.insert(self.start(peer.clone(), settings.port).await?);
+        let Some(address) = settings.address else { return Ok(()) };
+        let (certificate, key) = settings.cert.clone().zip(settings.key.clone()).unwrap_or_default();
+        let asked = DashboardOpenRequest { certificate, key, ..DashboardOpenRequest::default() };
+        open.open_to_others(peer, &asked, &address.to_string(), settings.proxy()).await.map(drop)
     }
 
     /// Ends the sessions of a user whose role or password has changed.
@@ -114,6 +133,7 @@ impl RunningDashboard {
         peer: ClientIdentity,
         asked: &DashboardOpenRequest,
         address: &str,
+        proxy: Option<ReverseProxy>,
     ) -> Result<String, ApiError> {
         if self.public.as_deref().is_some_and(|open| open != address) {
             return Err(ApiError::conflict(
@@ -121,11 +141,14 @@ impl RunningDashboard {
             ));
         }
         if self.public.is_none() {
-            let acceptor = acceptor(&asked.certificate, &asked.key)?;
+            let acceptor = proxy.is_none().then(|| acceptor(&asked.certificate, &asked.key)).transpose()?;
             let listener = TcpListener::bind(address).await.map_err(|error| cannot_listen(address, &error))?;
             let port = listener.local_addr().map_err(|error| cannot_listen(address, &error))?.port();
-            let arrivals = with_tls(&self.app, listener, acceptor);
-            self.serve(arrivals, DashboardEndpoint { app: self.app.clone(), port, is_public: true, peer });
+            let arrivals = match acceptor {
+                Some(acceptor) => with_tls(&self.app, listener, acceptor),
+                None => IncomingConnections::plain(listener),
+            };
+            self.serve(arrivals, DashboardEndpoint { app: self.app.clone(), port, is_public: true, proxy, peer });
             self.public = Some(address.to_owned());
             tracing::info!(address, "the dashboard is open to other machines");
         }
@@ -160,7 +183,7 @@ impl DashboardControl for DashboardServer {
                 )));
             }
             if let Some(address) = &asked.address {
-                let url = open.open_to_others(peer, &asked, address).await?;
+                let url = open.open_to_others(peer, &asked, address, None).await?;
                 return Ok(DashboardOpenResponse { url, port });
             }
             let token = open.app.sessions.create_sign_in_token(peer);

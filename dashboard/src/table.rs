@@ -3,8 +3,14 @@
 use std::cmp::Ordering;
 
 use askama::Template;
+use hoist_proto::clock::Timestamp;
 
-use crate::{frame::render, list_query::PageQuery, text::count};
+use crate::{
+    frame::render,
+    guard::may_act,
+    list_query::PageQuery,
+    text::{age, count, plain},
+};
 
 /// Rows on a page.
 const ROWS_PER_PAGE: usize = 100;
@@ -90,6 +96,10 @@ impl TableCell {
         Self { text: text.into(), order: Some(order), ..Self::default() }
     }
 
+    pub fn ago(time: Timestamp, now: Timestamp) -> Self {
+        Self::number(format!("{} ago", age(time, now)), -(time.as_second() as f64))
+    }
+
     /// Adds a tooltip.
     pub fn titled(self, title: String) -> Self {
         Self { title, ..self }
@@ -109,6 +119,14 @@ impl TableCell {
 
     fn contains(&self, words: &str) -> bool {
         self.text.to_lowercase().contains(words) || self.below.to_lowercase().contains(words)
+    }
+
+    fn plain_text(&self) -> String {
+        plain(&self.text)
+    }
+
+    fn plain_below(&self) -> String {
+        plain(&self.below)
     }
 
     fn class(&self) -> &'static str {
@@ -270,7 +288,7 @@ impl DataTable {
             wish,
             headings: self.columns.iter().enumerate().filter(|(place, _)| filled[*place]).map(heading).collect(),
             rows,
-            has_buttons: rows.iter().any(|row| !row.buttons.is_empty()),
+            has_buttons: may_act() && rows.iter().any(|row| !row.buttons.is_empty()),
             noun: self.noun,
             empty: with_commands(self.empty),
             filter: wish.text("q"),

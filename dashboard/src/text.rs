@@ -14,6 +14,11 @@ pub fn plain(text: &str) -> String {
     out
 }
 
+/// Like [`plain`], but keeps line breaks.
+pub fn plain_lines(text: &str) -> String {
+    text.lines().map(plain).collect::<Vec<_>>().join("\n")
+}
+
 /// A part of a line in one colour.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StyledSpan {
@@ -153,6 +158,11 @@ pub fn age(since: Timestamp, now: Timestamp) -> String {
         first.make_ascii_lowercase();
     }
     age
+}
+
+/// Returns the last boundary between characters at or before a byte.
+pub fn boundary(text: &str, at: usize) -> usize {
+    (0..=at.min(text.len())).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0)
 }
 
 /// Capitalizes the first letter.

@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use argon2::{
@@ -20,10 +19,6 @@ use tokio::sync::Semaphore;
 /// The file in the daemon's data root.
 const USERS_FILE: &str = "dashboard-users.json";
 const USERS_FILE_VERSION: u32 = 1;
-/// After a wrong password, the next attempt by any client is delayed this long.
-const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
-/// How long a sign-in attempt waits for its turn.
-const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum length of a password.
 const MIN_PASSWORD_LENGTH: usize = 10;
 
@@ -31,7 +26,7 @@ const MIN_PASSWORD_LENGTH: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DashboardRole {
-    /// View all pages, except the values of containers' environment variables.
+    /// View all pages, without what may hold a secret: files, commands, and the values of variables and labels.
     Look,
     /// Do everything that root can do with `hoist`.
     Act,
@@ -58,7 +53,7 @@ fn hash_of(password: &str) -> argon2::password_hash::Result<PasswordHash> {
 pub struct DashboardUsers {
     path: PathBuf,
     file: Mutex<UsersFile>,
-    /// Serializes password checks.
+    /// Serializes password checks, each of which takes much memory.
     turn: Semaphore,
 }
 
@@ -137,7 +132,7 @@ impl DashboardUsers {
 
     /// Returns the user's role if the password is correct.
     pub async fn check(&self, name: &str, password: &str) -> Option<DashboardRole> {
-        let _turn = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, self.turn.acquire()).await.ok()?.ok()?;
+        let _turn = self.turn.acquire().await.ok()?;
         let user = self.file().users.get(name).cloned();
         let (hash, password) = (user.as_ref().map(|user| user.hash.clone()), password.to_owned());
         // Rejecting an unknown name takes as long as rejecting a wrong password.
@@ -151,7 +146,7 @@ impl DashboardUsers {
         .await;
         if !is_right {
             tracing::warn!(name, "dashboard sign-in failed: wrong name or password");
-            tokio::time::sleep(FAILED_LOGIN_DELAY).await;
+
             return None;
         }
         user.map(|user| user.role)

@@ -51,7 +51,14 @@ pub async fn build(
     networks_options.instance.clone_from(&roots.instance);
     networks_options.own_namespace = rootless_daemon::mapping().is_some();
     super::network::apply(settings, &mut networks_options)?;
-    let proxy = hoist_proxy::Proxy::new(settings.routes.clone(), &roots.run, networks_options.namespace_pin());
+    let dashboard = settings.dashboard.clone().unwrap_or_default();
+    let dashboard_routes = dashboard.routes().map_err(|error| DaemonError::Setting {
+        setting: "dashboard",
+        value: serde_json::json!(dashboard).to_string(),
+        reason: error.to_string(),
+    })?;
+    let proxy_settings = hoist_proxy::ProxySettings { dashboard_routes, ..settings.routes.clone() };
+    let proxy = hoist_proxy::Proxy::new(proxy_settings, &roots.run, networks_options.namespace_pin());
     let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
     // The image store and the networks are independent, so open them concurrently.

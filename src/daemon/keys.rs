@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::DaemonError;
 
-/// Keys with the same meaning as in dockerd, and `devices` and `cluster-protocol`, which dockerd does not have.
+/// Keys with the same meaning as in dockerd, and a few of Hoist's own.
 pub const SUPPORTED_KEYS: &[&str] = &[
     "bip",
     "bip6",
@@ -17,6 +17,7 @@ pub const SUPPORTED_KEYS: &[&str] = &[
     "cgroup-parent",
     "cluster-protocol",
     "data-root",
+    "dashboard",
     "debug",
     "default-address-pools",
     "default-cgroupns-mode",

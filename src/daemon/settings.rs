@@ -87,6 +87,7 @@ pub struct DaemonSettings {
     pub swarm_default_advertise_addr: Option<String>,
     pub userland_proxy: Option<bool>,
     pub routes: hoist_proxy::ProxySettings,
+    pub dashboard: Option<hoist_dashboard::DashboardSettings>,
     /// A percentage of the disk, such as `15%`.
     pub image_keep_free: Option<String>,
     pub max_concurrent_downloads: Option<usize>,

@@ -1,19 +1,28 @@
 //! The dashboard: its guards over plain HTTP, and what users usually do in a real browser, with JavaScript off and on.
 
 mod browser;
+mod cluster;
+mod staying_on;
 
 use browser::Browser;
 use serde_json::json;
 
 use crate::support::{self, TestHost, cluster::TestCluster, wait_until};
 
-const DASHBOARD_PAGES: [&str; 20] = [
+const DASHBOARD_PAGES: [&str; 27] = [
     "/",
     "/containers",
     "/services",
     "/projects",
     "/projects/demo",
     "/projects/demo/changes",
+    "/projects/demo/files",
+    "/projects/demo/history",
+    "/projects/demo/logs",
+    "/services/demo_web",
+    "/submit",
+    "/backups",
+    "/notifications",
     "/containers/demo-web-1",
     "/containers/demo-web-1/settings",
     "/logs?q=hello",
@@ -215,6 +224,35 @@ fn repeatedly_failing_services_are_flagged_on_the_overview() {
 }
 
 #[test]
+fn jobs_are_submitted_and_an_array_is_one_row() {
+    let host = TestHost::new();
+    host.busybox();
+    let browser = Browser::new(&host, true);
+    let link = link(&host);
+    let origin = link.split("/enter").next().unwrap();
+    browser.open(&link);
+    browser.shows("Nothing needs attention");
+    browser.open(&format!("{origin}/jobs"));
+    browser.click("Submit a job");
+    browser.type_in("//input[@name='image']", "busybox");
+    browser.type_in("//textarea", "echo '<b>epoch' $((40+2))\nexec sleep 1000");
+    browser.type_in("//input[@name='time']", "2 ho");
+    browser.click("Submit");
+    browser.shows("Time limit: \"2 ho\" is invalid");
+    browser.call("POST", &format!("{}/clear", browser.find("//input[@name='time']")), &json!({})).unwrap();
+    browser.type_in("//input[@name='time']", "2h\n");
+    for text in ["<b>epoch 42", "$((40+2))\nexec sleep 1000", "2h", "Memory"] {
+        browser.shows(text);
+    }
+    browser.click("Cancel…");
+    browser.click("Cancel job 1");
+    assert!(wait_until(|| host.job_state("1") == "cancelled"));
+    host.hoist(&["job", "submit", "--hold", "--array", "1-300", "busybox", "true"]).ok();
+    browser.shows("array of 300: 300 held");
+    browser.shows("2 jobs");
+}
+
+#[test]
 fn failures_on_other_nodes_are_shown_with_their_logs() {
     let cluster = TestCluster::new(2);
     cluster.init(&[]);
@@ -262,7 +300,11 @@ fn newer_images_are_found_and_fetched() {
     publish("new");
     let own = format!("Origin: {}", http.origin);
     assert_eq!(http.status("/images/check", &["-X", "POST", "-H", &own]), 303);
-    assert!(says("/images", "newer version") && says("/", "newer version") && says("/projects/demo", "Newer images"));
+    assert!(
+        says("/images", "newer version")
+            && says("/", "newer version")
+            && says("/projects/demo", "Updates are available")
+    );
     assert_eq!(http.status("/projects/demo/up", &["-H", &own, "-d", "pull=1"]), 303);
     let version = || host.hoist(&["exec", "demo-web-1", "cat", "/version"]).stdout;
     assert!(wait_until(|| version() == "new\n"), "{}", http.ask("/projects/demo", &[]));
@@ -304,6 +346,11 @@ fn others_sign_in_with_a_password() {
     let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "box", "-e", "KEY=secret-value", "busybox", "sleep", "1000"]).ok();
+    host.write("compose.yaml", &PROJECT_YAML.replace("sleep 1000'", "sleep 1000' ${KEY}\n    labels: {key: '${KEY}'}"));
+    host.write(".env", "KEY=secret-value\n");
+    host.hoist(&["up", "-d"]).ok();
+    host.write(".env", "KEY=\"secret-value\n");
+    host.hoist(&["job", "submit", "busybox", "true", "secret-value"]).ok();
     let shell = |line: &str| {
         let line = line.replace("hoist", support::HOIST);
         host.other("sh", &["-c", &line])
@@ -328,6 +375,11 @@ fn others_sign_in_with_a_password() {
     assert!(answer.contains("__Host-hoist") && answer.contains("Secure"), "{answer}");
     assert!(ask("anna", "/", "").contains("Nothing needs attention"));
     assert!(!ask("anna", "/containers/box/settings", "").contains("secret-value"));
+    for page in DASHBOARD_PAGES {
+        let shown = ask("anna", &page.replace('?', "\\?"), "");
+        let main = shown.split_once("<main").unwrap().1;
+        assert!(!main.contains("secret-value") && !main.contains("method=\"post\""), "{page}: {main}");
+    }
     host.hoist(&["volume", "create", "data"]).ok();
     assert!(ask("anna", "/volumes/data", "").starts_with("HTTP/1.1 403"));
     assert!(ask("anna", "/containers/box/pause", "-X POST").starts_with("HTTP/1.1 403"));
@@ -358,12 +410,13 @@ fn every_page_passes_accessibility_checks() {
     let browser = Browser::new(&host, true);
     let link = link(&host);
     let origin = link.split("/enter").next().unwrap();
+    let node = format!("/nodes/{}", host.other("hostname", &[]).ok().trim());
     browser.open(&link);
     browser.shows("1 item needs attention");
     let check = format!(
         "const done = arguments[arguments.length - 1]; {axe};
              axe.run(document, {{ resultTypes: ['violations'] }}).then((found) => done(found.violations
-               .filter((one) => one.impact === 'serious' || one.impact === 'critical')
+               
                .map((one) => one.id + ': ' + one.nodes.map((node) => node.html).join('\\n'))));"
     );
     // Check half of the pages on a large light screen and the others on a small dark one: all use the same components.
@@ -373,7 +426,7 @@ fn every_page_passes_accessibility_checks() {
         browser.develop("Emulation.setDeviceMetricsOverride", &screen);
         let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
         browser.develop("Emulation.setEmulatedMedia", &features);
-        for page in DASHBOARD_PAGES.iter().chain(&["/containers/bad"]).skip(half).step_by(2) {
+        for page in DASHBOARD_PAGES.iter().chain(&["/containers/bad", &node]).skip(half).step_by(2) {
             browser.open(&format!("{origin}{page}"));
             assert_eq!(browser.run(&check), json!([]), "{page} at {width} px, {scheme}");
             let over = browser.run("arguments[0](document.documentElement.scrollWidth - innerWidth)");

@@ -17,6 +17,7 @@ mod migrate;
 mod objects;
 mod readme;
 mod settings;
+mod terminal;
 mod text_files;
 mod tutorials;
 mod up;

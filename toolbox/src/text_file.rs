@@ -2,7 +2,8 @@
 //! with line ends of Windows or old Macs.
 
 use std::{
-    io::{self, Read as _},
+    fmt::Display,
+    io::{self, Read},
     path::Path,
 };
 
@@ -13,6 +14,31 @@ pub struct TextEncodingError {
     /// The line, from 1.
     pub line: usize,
     what: &'static str,
+}
+
+/// The limit for text files that have no lower one.
+const MAX_TEXT_BYTES: usize = 64 << 20;
+
+/// Reads to the end, but at most one byte more than `limit`, so that an endless input is refused quickly.
+///
+/// # Errors
+/// Fails with `InvalidData` if there is more.
+pub fn read_limited(input: impl Read, limit: usize, name: impl Display) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{name} is larger than {} MiB", limit >> 20)));
+    }
+    Ok(bytes)
+}
+
+/// Like [`read_at`], with a limit in bytes.
+///
+/// # Errors
+/// Fails in the same cases as [`read`].
+pub fn read_at_most(path: &Path, limit: usize) -> io::Result<String> {
+    let bytes = read_limited(fs_err::File::open(path)?, limit, path.display())?;
+    decode(&bytes).map_err(|error| invalid(&path.display().to_string(), &error))
 }
 
 /// Reads a file; `-` is standard input.
@@ -31,7 +57,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// # Errors
 /// Fails in the same cases as [`read`].
 pub fn read_at(path: &Path) -> io::Result<String> {
-    decode(&fs_err::read(path)?).map_err(|error| invalid(&path.display().to_string(), &error))
+    read_at_most(path, MAX_TEXT_BYTES)
 }
 
 /// Reads standard input to its end.
@@ -39,8 +65,7 @@ pub fn read_at(path: &Path) -> io::Result<String> {
 /// # Errors
 /// Fails in the same cases as [`read`].
 pub fn read_stdin() -> io::Result<String> {
-    let mut bytes = Vec::new();
-    io::stdin().lock().read_to_end(&mut bytes)?;
+    let bytes = read_limited(io::stdin().lock(), MAX_TEXT_BYTES, "standard input")?;
     decode(&bytes).map_err(|error| invalid("standard input", &error))
 }
 

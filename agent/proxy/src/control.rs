@@ -37,11 +37,20 @@ pub struct ProxySettings {
     pub https_port: u16,
     /// The clients whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
+    /// The routes to the daemon's dashboard on 127.0.0.1.
+    #[serde(skip)]
+    pub dashboard_routes: Vec<hoist_proto::spec::Route>,
 }
 
 impl Default for ProxySettings {
     fn default() -> Self {
-        Self { address: None, http_port: 80, https_port: 443, trusted_proxies: Vec::new() }
+        Self {
+            address: None,
+            http_port: 80,
+            https_port: 443,
+            trusted_proxies: Vec::new(),
+            dashboard_routes: Vec::new(),
+        }
     }
 }
 

@@ -129,7 +129,14 @@ impl EngineMachine {
                 service.backends.push(RouteBackend { id, node, container: None, address: address(&container) });
             }
         }
-        services.into_values().collect()
+        services.into_values().chain(self.routed_dashboard()).collect()
+    }
+
+    fn routed_dashboard(&self) -> Option<RoutedService> {
+        let (routes, node) = (self.inner.routes.proxy.settings().dashboard_routes.clone(), self.inner.node.clone());
+        let backend =
+            RouteBackend { id: "dashboard".into(), node, container: None, address: Some(Ipv4Addr::LOCALHOST.into()) };
+        (!routes.is_empty()).then(|| RoutedService { name: "daemon.dashboard".into(), routes, backends: vec![backend] })
     }
 
     /// Restores the table after a reboot, when no manager may answer, and saves each new one like the tasks' secrets.

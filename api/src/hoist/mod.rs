@@ -29,6 +29,7 @@ pub mod jobs;
 pub mod logs;
 pub mod network;
 pub mod node_reports;
+pub mod node_usage;
 pub mod nodes;
 pub mod notifications;
 pub mod projects;

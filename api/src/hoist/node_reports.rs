@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State as With};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use hoist_proto::spec::{CpuReading, Node, NodeCondition};
 
-use crate::{ApiState, body::JsonBody, proxy::fetch};
+use crate::{ApiState, body::JsonBody, error::ApiError, proxy::fetch};
 
 /// A reading that takes longer is outdated.
 const CPU_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,4 +53,15 @@ pub async fn cpu_of(state: &ApiState, node: &Node, ids: Vec<String>) -> BTreeMap
     }
     let asked = tokio::time::timeout(CPU_REQUEST_TIMEOUT, fetch::post(state, node, "/hoist/v1/node/cpu", &ids));
     asked.await.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Returns another node's answer to a `GET`.
+///
+/// # Errors
+/// Says why there is none.
+#[hoist_toolbox::boxed]
+pub async fn read_from_node(state: &ApiState, node: &Node, path: &str) -> Result<Bytes, ApiError> {
+    fetch::bytes(state, node, path)
+        .await
+        .map_err(|why| ApiError::unavailable(format!("node {}: {why}", node.display_name())))
 }

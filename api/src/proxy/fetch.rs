@@ -8,6 +8,7 @@ use axum::{
     http::{StatusCode, header},
     response::Response,
 };
+use bytes::Bytes;
 use hoist_proto::spec::{Node, NodeState};
 use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
@@ -27,11 +28,16 @@ const MAX_NODE_RESPONSE_BYTES: usize = 16 << 20;
 /// # Errors
 /// Returns the reason why the node did not respond, worded to follow the node's name.
 pub async fn json<T: DeserializeOwned>(state: &ApiState, node: &Node, path: &str) -> Result<T, NodeRequestError> {
-    let asked = async {
-        let answer = open(state, node, path).await?;
-        let body = axum::body::to_bytes(answer.into_body(), MAX_NODE_RESPONSE_BYTES).await?;
-        Ok(json::from_slice(&body)?)
-    };
+    Ok(json::from_slice(&bytes(state, node, path).await?)?)
+}
+
+/// Like [`json`], for any content.
+///
+/// # Errors
+/// The same errors as [`json`].
+pub async fn bytes(state: &ApiState, node: &Node, path: &str) -> Result<Bytes, NodeRequestError> {
+    let asked =
+        async { Ok(axum::body::to_bytes(open(state, node, path).await?.into_body(), MAX_NODE_RESPONSE_BYTES).await?) };
     tokio::time::timeout(NODE_REQUEST_TIMEOUT, asked).await.unwrap_or(Err(NodeRequestError::Timeout))
 }
 

@@ -124,25 +124,25 @@ top_level! {
     Compose(compose::ComposeArgs),
 
     /// Manage jobs, which wait in a queue for free resources
-    #[command(display_order = 1)]
+    #[command(display_order = 7)]
     Job { #[command(subcommand)] command: job::JobCommand },
     /// Show the job queue, and manage its rules
-    #[command(display_order = 1)]
+    #[command(display_order = 7)]
     Queue(job::QueueArgs),
     /// Show and drain the GPUs of all nodes
     #[command(
-        display_order = 1,
+        display_order = 7,
         subcommand_required = true,
         arg_required_else_help = true,
         after_help = "Example:\n  hoist gpu top"
     )]
     Gpu { #[command(subcommand)] command: gpu::GpuCommand },
     /// Show GPU and CPU hours by user, project or day
-    #[command(display_order = 1)]
+    #[command(display_order = 7)]
     Usage(job::UsageArgs),
     /// Back up and restore volumes
     #[command(
-        display_order = 1,
+        display_order = 5,
         subcommand_required = true,
         arg_required_else_help = true,
         after_help = "Example:\n  hoist backup run shop_data"
@@ -150,7 +150,7 @@ top_level! {
     Backup { #[command(subcommand)] command: backup::BackupCommand },
     /// Show the host names that services have, and manage their certificates
     #[command(
-        display_order = 1,
+        display_order = 5,
         subcommand_required = true,
         arg_required_else_help = true,
         after_help = "Example:\n  hoist route ls"
@@ -158,7 +158,7 @@ top_level! {
     Route { #[command(subcommand)] command: route::RouteCommand },
     /// Send messages when problems begin and end
     #[command(
-        display_order = 1,
+        display_order = 5,
         subcommand_required = true,
         arg_required_else_help = true,
         after_help = "Example:\n  hoist notify add ops https://ntfy.example/ops"

@@ -25,7 +25,7 @@ const CHANNEL_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Name}}\t{{.Format}}\t{{.Host}}\t{{.Topics}}\t{{.Undelivered}}\t{{.Error}}",
     quiet: "{{.Name}}",
-    may_cut: &["Topics"],
+    may_drop: &["Format", "Topics"],
 };
 const DEFAULT_TOPICS: [Topic; 6] =
     [Topic::Failed, Topic::Node, Topic::Backup, Topic::Certificate, Topic::Disk, Topic::Update];

@@ -23,7 +23,7 @@ const ROUTE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.URL}}\t{{.Service}}\t{{.Port}}\t{{.Ready}}\t{{.Certificate}}\t{{.Expires}}\t{{.Error}}",
     quiet: "{{.URL}}",
-    may_cut: &[],
+    may_drop: &["Port", "Expires", "Certificate"],
 };
 
 #[hoist_toolbox::boxed(local)]

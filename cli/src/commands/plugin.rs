@@ -16,7 +16,7 @@ const PLUGIN_TABLE: ListLayout<'_> = ListLayout {
     headings: &[("ID", "ID"), ("Name", "NAME"), ("Description", "DESCRIPTION"), ("Enabled", "ENABLED")],
     columns: "{{.ID}}\t{{.Name}}\t{{.Description}}\t{{.Enabled}}",
     quiet: "{{.ID}}",
-    may_cut: &["Description"],
+    may_drop: &["Description"],
 };
 
 /// Runs a subcommand.

@@ -19,7 +19,7 @@ pub struct DiskFiles;
 
 impl FileAccess for DiskFiles {
     fn read(&self, path: &Path) -> io::Result<String> {
-        hoist_toolbox::text_file::read_at(path)
+        hoist_toolbox::text_file::read_at_most(path, super::yaml::MAX_FILE_BYTES)
     }
 
     fn is_file(&self, path: &Path) -> bool {

@@ -17,8 +17,6 @@ use crate::{
     text::{age, bytes, count, plain},
 };
 
-/// Tasks that failed within this time are reported together.
-const RECENT_FAILURE_WINDOW: jiff::SignedDuration = jiff::SignedDuration::from_mins(15);
 /// A task that has been waiting for less than this is considered to be still starting.
 const SLOW_START_THRESHOLD: jiff::SignedDuration = jiff::SignedDuration::from_secs(15);
 /// A disk needs attention if its free space is below these limits, in percent and in bytes: a tenth of a large disk is
@@ -74,12 +72,7 @@ pub async fn all(app: &DashboardApp, session: &BrowserSession) -> Vec<AttentionI
 /// Describes a service whose tasks repeatedly fail and are replaced. Each of them may look healthy while it starts.
 fn of_replaced(app: &DashboardApp, service: &Service, tasks: &[Arc<Task>]) -> Option<AttentionItem> {
     let now = app.state.now();
-    let lately = |task: &&Arc<Task>| {
-        matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-            && task.desired > TaskState::Running
-            && now.duration_since(task.status.at) < RECENT_FAILURE_WINDOW
-    };
-    let failed: Vec<_> = tasks.iter().filter(lately).collect();
+    let failed = services::recent_failures(tasks, now);
     let first = failed.iter().map(|task| task.status.at).min()?;
     let last = failed.iter().max_by_key(|task| task.status.at)?;
     // A single failure is a past incident. A failed update is already reported separately.
@@ -92,23 +85,18 @@ fn of_replaced(app: &DashboardApp, service: &Service, tasks: &[Arc<Task>]) -> Op
         Some(check) => ("unhealthy", format!("health check: {check}")),
         None => ("failing", error),
     };
-    let mut successors = tasks.iter().filter(|task| task.slot == last.slot && task.desired == TaskState::Running);
-    let container = successors.find_map(|task| task.status.container_id.clone()).unwrap_or_default();
+    let container = last.status.container_id.clone().unwrap_or_default();
     let path = format!("/services/{}", service.id);
     Some(AttentionItem {
         tone: StatusTone::Bad,
         name: service.spec.name.clone(),
-        log: if container.is_empty() { path.clone() } else { format!("/containers/{}", short(&container)) },
+        log: format!("{path}/logs"),
         path,
         state: state.into(),
         why: format!("replaced {} in {}; {why}", times(failed.len()), age(first, now)),
         container,
         ..AttentionItem::default()
     })
-}
-
-fn short(id: &str) -> &str {
-    id.get(..12).unwrap_or(id)
 }
 
 fn of_container(one: &ContainerRow) -> Option<AttentionItem> {
@@ -147,7 +135,7 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
             problems.push(AttentionItem {
                 tone: StatusTone::Bad,
                 name: node.display_name().to_owned(),
-                path: "/nodes".into(),
+                path: format!("/nodes/{}", node.id),
                 state: "node down".into(),
                 why: format!("for {}. {}", age(node.status.since, now), node.status.message).trim().to_owned(),
                 ..AttentionItem::default()
@@ -166,7 +154,7 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
     }
     for status in control.backup_statuses() {
         if let Some((state, why)) = status.problem {
-            let (name, path, state) = (format!("backup of {}", status.volume), "/volumes".into(), state.into());
+            let (name, path, state) = (format!("backup of {}", status.volume), "/backups".into(), state.into());
             problems.push(AttentionItem { tone: StatusTone::Bad, name, path, state, why, ..AttentionItem::default() });
         }
     }
@@ -200,7 +188,7 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
                 name: containers::short_name(&task.name, task.id.as_str()).to_owned(),
                 path: format!("/tasks/{}", task.id),
                 state: "waiting".into(),
-                why: task.status.message.to_string(),
+                why: task.status.error.clone().unwrap_or_else(|| task.status.message.to_string()),
                 ..AttentionItem::default()
             });
         }

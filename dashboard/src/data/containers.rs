@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use hoist_api::dto::container::ContainerListEntry;
 use hoist_api::translate::inspect;
 use hoist_engine::{Container, ContainerRunState, ContainerStatus, HealthStatus};
 use hoist_proto::{
@@ -112,6 +113,8 @@ impl ContainerRow {
         let button = |text, verb| ActionButton { text, to: self.name.clone(), path: format!("{}/{verb}", self.path) };
         match (self.is_made && !self.is_job, self.is_up || self.restarts) {
             (false, _) => Vec::new(),
+            // Its service would replace it at once.
+            (true, true) if !self.task.is_empty() && self.project.is_empty() => vec![button("Restart", "restart")],
             (true, true) => vec![button("Restart", "restart"), button("Stop", "stop")],
             (true, false) => vec![button("Start", "start")],
         }
@@ -160,11 +163,34 @@ pub async fn all(app: &DashboardApp) -> Vec<ContainerRow> {
         };
         all.extend(tasks.iter().filter(|task| is_shown(task)).map(|task| ContainerRow {
             is_past: replaced.contains(task.id.as_str()) && task.status.state > TaskState::Running,
+            used: task.status.container_id.as_ref().and_then(|id| used.get(id).copied()),
             ..remote_task_row(task, &names, now)
         }));
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
+}
+
+/// Like [`all`], with the containers on other nodes that belong to no service. These have no page here.
+pub async fn with_plain_ones_elsewhere(app: &DashboardApp) -> (Vec<ContainerRow>, String) {
+    let (mut all, others) =
+        tokio::join!(all(app), app.ask_other_nodes::<Vec<ContainerListEntry>>("/containers/json?all=1"));
+    let used = app.samples.containers();
+    for (node, listed) in others.answers {
+        all.extend(listed.into_iter().filter(|one| !one.labels.contains_key(label::TASK)).map(|one| ContainerRow {
+            name: one.names.first().map_or("", |name| name.trim_start_matches('/')).to_owned(),
+            tone: if one.is_running() { StatusTone::Good } else { StatusTone::Idle },
+            is_up: one.is_running(),
+            used: used.get(&one.id).copied(),
+            node: node.clone(),
+            state: one.state,
+            detail: one.status,
+            image: one.image,
+            ..ContainerRow::default()
+        }));
+    }
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    (all, others.note)
 }
 
 /// Returns the IDs of tasks that a later task has replaced. Tasks that were only stopped are not included.

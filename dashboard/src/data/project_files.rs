@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use hoist_api::error::ApiError;
-use hoist_compose::{ConfigFile, LoadOptions, load, model::UsedVariables};
+use hoist_compose::{ConfigFile, LoadOptions, load_with, model::UsedVariables};
 use hoist_convert::{own_paths, project_inputs, read_files};
 use hoist_proto::spec::{ProjectInputs, PullPolicy, ServiceMode, UpOptions, UpRequest};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
 
+use super::edited_files::EditedFiles;
 use crate::{app::DashboardApp, work::ProjectSource};
 
 /// The key that makes a project run as the user who brings it up.
@@ -43,11 +44,16 @@ impl DashboardApp {
     }
 }
 
-/// Returns the request that brings a project up as its files now describe it.
+/// Returns the request that brings a project up as its files now describe it, with `edited` in place of those on the disk.
 ///
 /// # Errors
 /// Returns an error if the files are invalid, or if the project can only be brought up from a terminal.
-pub async fn request(project: &str, origin: &ProjectSource, pull: bool) -> Result<UpRequest, ApiError> {
+pub async fn request(
+    project: &str,
+    origin: &ProjectSource,
+    pull: bool,
+    edited: EditedFiles,
+) -> Result<UpRequest, ApiError> {
     if let Some(missing) = origin.files.iter().find(|file| !Path::new(file).is_file()) {
         return Err(ApiError::conflict(format!(
             "{missing} is not on this machine: run \"hoist up\" where the project's files are"
@@ -74,7 +80,7 @@ pub async fn request(project: &str, origin: &ProjectSource, pull: bool) -> Resul
             .collect(),
         ..LoadOptions::new(&origin.directory)
     };
-    let loaded = blocking(move || load(&options)).await;
+    let loaded = blocking(move || load_with(&options, &edited)).await;
     let project = loaded.map_err(|error| ApiError::bad_request(error.to_string()))?.project.without_unused_resources();
     let mut wishes = std::iter::once(&project.extensions).chain(project.services.values().map(|one| &one.extensions));
     if wishes.any(|extensions| extensions.get(AS_ME_EXTENSION_KEY).is_some()) {

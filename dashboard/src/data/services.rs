@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hoist_api::service_status;
+use hoist_proto::clock::Timestamp;
 use hoist_proto::spec::{Service, ServiceLifecycle, Task, TaskState, UpdateState};
 
 use super::containers::{image, task_state};
@@ -26,6 +27,8 @@ pub const SERVICE_COLUMNS: &[TableColumn] = &[
 pub const NAME_COLUMN: usize = 1;
 pub const PROJECT_COLUMN: usize = 2;
 
+const RECENT_FAILURE_WINDOW: jiff::SignedDuration = jiff::SignedDuration::from_mins(15);
+
 /// Returns all services but those that jobs run in.
 pub fn all(app: &DashboardApp) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
     let Some(control) = app.state.member.control() else { return Vec::new() };
@@ -41,6 +44,16 @@ pub fn all(app: &DashboardApp) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
     all
 }
 
+/// Returns the tasks that have failed lately, and were replaced.
+pub fn recent_failures(tasks: &[Arc<Task>], now: Timestamp) -> Vec<&Arc<Task>> {
+    let lately = |task: &&Arc<Task>| {
+        matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+            && task.desired > TaskState::Running
+            && now.duration_since(task.status.at) < RECENT_FAILURE_WINDOW
+    };
+    tasks.iter().filter(lately).collect()
+}
+
 /// Returns a short state and the reason if the service's update has failed.
 pub fn failed_update(service: &Service) -> Option<(&'static str, String)> {
     let update = service.update.as_ref()?;
@@ -53,7 +66,7 @@ pub fn failed_update(service: &Service) -> Option<(&'static str, String)> {
 }
 
 /// Returns a service's short state, and an explanation if it needs attention.
-pub fn state(service: &Service, tasks: &[Arc<Task>]) -> (StatusTone, String, String) {
+pub fn state(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> (StatusTone, String, String) {
     if let Some((word, why)) = failed_update(service) {
         return (StatusTone::Bad, word.into(), why);
     }
@@ -79,11 +92,17 @@ pub fn state(service: &Service, tasks: &[Arc<Task>]) -> (StatusTone, String, Str
     }
     let status = service_status(service, tasks);
     if status.running_tasks < status.desired_tasks {
+        let failed = recent_failures(tasks, now);
+        if let Some(last) = failed.iter().max_by_key(|task| task.status.at).filter(|_| failed.len() > 1) {
+            return (StatusTone::Bad, "failing".into(), last.status.error.clone().unwrap_or_default());
+        }
         let waits = current().find(|task| task.status.state < TaskState::Running);
         return (
             StatusTone::Warn,
             "incomplete".into(),
-            waits.map(|task| task.status.message.to_string()).unwrap_or_default(),
+            waits
+                .map(|task| task.status.error.clone().unwrap_or_else(|| task.status.message.to_string()))
+                .unwrap_or_default(),
         );
     }
     match service.spec.mode.is_job() && status.running_tasks == 0 {
@@ -92,8 +111,8 @@ pub fn state(service: &Service, tasks: &[Arc<Task>]) -> (StatusTone, String, Str
     }
 }
 
-pub fn row(service: &Service, tasks: &[Arc<Task>]) -> TableRow {
-    let (tone, word, why) = state(service, tasks);
+pub fn row(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> TableRow {
+    let (tone, word, why) = state(service, tasks, now);
     let status = service_status(service, tasks);
     let origin = service.spec.compose.as_ref();
     let mesh =

@@ -21,15 +21,13 @@ use super::logs::LogLineView as LogLine;
 use crate::{
     api::url_encode,
     app::DashboardApp,
-    chart::Chart,
-    data::containers,
+    data::{containers, usage_charts},
     frame::{PageContent, PageResult, attachment, render},
     list_query::PageQuery,
     log_lines::{DisplayLogLine, api_timestamp, lines, read},
-    samples::HOUR_CHART_RANGES,
     session::BrowserSession,
     table::{ActionButton, StatusTone},
-    text::{age, bytes, plain},
+    text::{age, bytes, plain, plain_lines},
 };
 
 /// The default and the maximum number of log lines on a page.
@@ -109,7 +107,7 @@ pub async fn show(
         Ok((lines, here)) => (lines, here, String::new()),
         Err(error) => (Vec::new(), None, error.message),
     };
-    let charts = app.samples.container(&found.id, charts).unwrap_or_default();
+    let charts = usage_charts::of_container(&app, &found.id);
     let more = if at.is_none() && shown.len() == count && count < MAX_LOG_LINES {
         wish.with("lines", &MAX_LOG_LINES.to_string())
     } else {
@@ -235,6 +233,8 @@ async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'stat
         // A job is cancelled as a whole, on its own page.
         _ if !label(label::JOB).is_empty() => Vec::new(),
         (_, true) => vec![button("Resume", "unpause"), button("Stop", "stop")],
+        // Its service would replace it at once.
+        (true, false) if !task.is_empty() && label(label::PROJECT).is_empty() => vec![button("Restart", "restart")],
         (true, false) => vec![button("Restart", "restart"), button("Stop", "stop"), button("Pause", "pause")],
         (false, false) => vec![button("Start", "start")],
     };
@@ -271,33 +271,17 @@ fn state(state: &ContainerInspectState) -> (StatusTone, String) {
     }
 }
 
-fn charts(track: &crate::samples::SampleHistory<crate::samples::UsageSample>) -> Vec<String> {
-    let chart = |title: &str, now: String, points: Vec<Option<f32>>, say: &dyn Fn(f32) -> String| {
-        let top = points.iter().flatten().copied().fold(0.0_f32, f32::max);
-        let scaled = points.iter().map(|point| point.map(|point| if top > 0.0 { point / top } else { 0.0 })).collect();
-        Chart { title: title.into(), now, of: String::new(), spans: HOUR_CHART_RANGES, most: say(top), points: scaled }
-            .show()
-    };
-    let percent = |cpu: f32| format!("{:.1} %", cpu * 100.0);
-    let size = |size: f32| bytes(size as u64);
-    vec![
-        chart("CPU", percent(track.now.cpu), track.hour(|used| used.cpu), &percent),
-        chart("Memory", bytes(track.now.memory), track.hour(|used| used.memory as f32), &size),
-        chart("Network", format!("{}/s", size(track.now.network)), track.hour(|used| used.network), &|value| {
-            format!("{}/s", size(value))
-        }),
-    ]
-}
-
 fn groups(found: &ContainerInspectResponse, with_values: bool) -> Vec<(&'static str, Vec<(String, String)>)> {
     let line = |name: &str, value: &str| (name.to_owned(), plain(value));
+    // Variables often contain passwords, and commands and labels are filled in from them.
+    let secret = |(name, value): (String, String)| (name, if with_values { value } else { "hidden".to_owned() });
     let host = &found.host_config;
     let command: Vec<&str> = std::iter::once(&found.path).chain(&found.args).map(String::as_str).collect();
     let limit = |bytes: i64| if bytes > 0 { self::bytes(bytes.unsigned_abs()) } else { "none".to_owned() };
     let general = vec![
         line("ID", &found.id),
         line("Created", &found.created),
-        line("Command", &command.join(" ")),
+        secret(("Command".to_owned(), plain_lines(&command.join(" ")))),
         line("User", if found.config.user.is_empty() { "root" } else { &found.config.user }),
         line("Working directory", &found.config.working_dir),
         line("Restart policy", &host.restart_policy.name),
@@ -322,15 +306,13 @@ fn groups(found: &ContainerInspectResponse, with_values: bool) -> Vec<(&'static 
         line(&mount.destination, &format!("{} {source}{}", mount.kind, if mount.rw { "" } else { ", read-only" }))
     });
     let pair = |text: &String| text.split_once('=').map_or_else(|| line(text, ""), |(name, value)| line(name, value));
-    // Environment variables often contain passwords.
-    let secret = |(name, value): (String, String)| (name, if with_values { value } else { "hidden".to_owned() });
     let groups = [
         ("General", general),
         ("Ports", ports.collect()),
         ("Networks", networks.collect()),
         ("Mounts", mounts.collect()),
         ("Environment", found.config.env.iter().map(pair).map(secret).collect()),
-        ("Labels", found.config.labels.iter().map(|(name, value)| line(name, value)).collect()),
+        ("Labels", found.config.labels.iter().map(|(name, value)| secret(line(name, value))).collect()),
     ];
     groups.into_iter().filter(|(_, lines): &(_, Vec<_>)| !lines.is_empty()).collect()
 }

@@ -47,7 +47,7 @@ pub async fn show(
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
-    let mut all = containers::all(&app).await;
+    let (mut all, note) = containers::with_plain_ones_elsewhere(&app).await;
     let chosen = wish.text("show");
     let choice = |&(name, key, fits): &(&'static str, &str, ContainerPredicate)| FilterLink {
         name,
@@ -66,6 +66,6 @@ pub async fn show(
         rows: all.iter().map(ContainerRow::row).collect(),
         empty: "There are no containers here. \"hoist up\" runs a compose file, \"hoist run\" one container.",
     };
-    let body = render(&FilteredListPage { title: "Containers", about: "", choices, table: table.show(&wish) });
+    let body = render(&FilteredListPage { title: "Containers", about: &note, choices, table: table.show(&wish) });
     app.page(&session, &PageContent { title: "Containers".into(), menu: "/containers", body, ..PageContent::default() })
 }

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    http::{StatusCode, header},
+    extract::ConnectInfo,
+    http::{HeaderMap, StatusCode, header},
     response::{Html, IntoResponse, Response},
 };
+use hoist_api::pages::ClientAddress;
 
 use crate::{
     frame::{forwarding_page, message_page, render},
     list_query::PageQuery,
     listeners::DashboardEndpoint,
     session::{BrowserSession, SESSION_TTL},
+    sign_in_limit::TooManyAttempts,
 };
 
 #[derive(Template)]
@@ -47,16 +50,30 @@ pub async fn by_link(Extension(door): Extension<DashboardEndpoint>, wish: PageQu
 }
 
 /// `POST /enter`: a name and a password, from another machine.
-pub async fn by_password(Extension(door): Extension<DashboardEndpoint>, form: String) -> Response {
+pub async fn by_password(
+    Extension(door): Extension<DashboardEndpoint>,
+    ConnectInfo(ClientAddress(peer)): ConnectInfo<ClientAddress>,
+    headers: HeaderMap,
+    form: String,
+) -> Response {
     let form = PageQuery::from_form(&form);
     let name = form.text("name");
     // On this machine, users sign in with links.
     if !door.is_public {
         return StatusCode::METHOD_NOT_ALLOWED.into_response();
     }
-    match door.app.users.check(name, form.exact("password")).await {
-        Some(role) => welcome(&door, &door.app.sessions.begin(door.peer.clone(), Some((name.to_owned(), role)))),
-        None => ask("Incorrect name or password.").into_response(),
+    let (users, user, password) = (door.app.users.clone(), name.to_owned(), form.exact("password").to_owned());
+    match door
+        .app
+        .sign_ins
+        .attempt(door.client(peer, &headers), async move { users.check(&user, &password).await })
+        .await
+    {
+        Ok(Some(role)) => welcome(&door, &door.app.sessions.begin(door.peer.clone(), Some((name.to_owned(), role)))),
+        Ok(None) => ask("Incorrect name or password.").into_response(),
+        Err(TooManyAttempts) => {
+            (StatusCode::TOO_MANY_REQUESTS, ask("Too many attempts from your address; try again.").1).into_response()
+        }
     }
 }
 

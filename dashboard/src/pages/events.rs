@@ -1,4 +1,4 @@
-//! `GET /events`: the retained events of this machine, and who has changed what.
+//! `GET /events`: the retained events of all nodes, and who has changed what through this one.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -6,8 +6,8 @@ use std::{
 };
 
 use axum::{Extension, extract::State as With};
+use hoist_api::dto::system::{EventActor, EventMessage};
 use hoist_api::history::AuditEntry;
-use hoist_engine::Event;
 use hoist_proto::clock::Timestamp;
 
 use super::containers::{FilterLink, FilteredListPage};
@@ -15,6 +15,7 @@ use crate::{
     app::DashboardApp,
     frame::{PageContent, PageResult, render},
     list_query::PageQuery,
+    log_lines::api_timestamp,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{capitalize, exact, plain, short_time},
@@ -26,6 +27,7 @@ const EVENT_COLUMNS: &[TableColumn] = &[
     column("Object", ""),
     column("By", "short"),
     column("Details", "wide"),
+    column("Node", "wide short"),
 ];
 
 /// Display labels for those of Docker's event names that are hard to understand.
@@ -59,12 +61,13 @@ struct EventRow {
     /// The user who caused the event; empty for automatic events.
     by: String,
     details: String,
+    node: String,
 }
 
 type EventPredicate = fn(&EventRow) -> bool;
 
 const EVENT_FILTERS: [(&str, &str, EventPredicate); 4] = [
-    ("Most", "", |line| !line.is_detail),
+    ("Important", "", |line| !line.is_detail),
     ("By people", "people", |line| !line.by.is_empty()),
     ("Trouble", "trouble", |line| line.is_bad),
     ("All", "all", |_| true),
@@ -75,31 +78,40 @@ fn said(kind: &str, action: &str) -> String {
     format!("{kind} {action}")
 }
 
-/// Returns the events of the engine, and the names of their containers by id.
-fn happened(app: &DashboardApp) -> (Vec<EventRow>, HashMap<String, String>) {
+/// Returns the events of this machine, as other nodes send theirs.
+fn own_events(app: &DashboardApp) -> Vec<EventMessage> {
     let mut past = app.state.engine.events().subscribe(Some(Timestamp::UNIX_EPOCH));
+    let events = std::iter::from_fn(|| past.next_past()).map(|event| EventMessage {
+        kind: event.kind.to_owned(),
+        action: event.action.clone(),
+        actor: EventActor { id: event.actor.id.clone(), attributes: event.actor.attributes.clone() },
+        time_nano: i64::try_from(event.time.as_nanosecond()).unwrap_or_default(),
+        ..EventMessage::default()
+    });
+    events.collect()
+}
+
+/// Returns the rows for events, each with its node, and the names of their containers by id.
+fn happened(events: impl Iterator<Item = (String, EventMessage)>) -> (Vec<EventRow>, HashMap<String, String>) {
     let (mut lines, mut names) = (Vec::new(), HashMap::new());
     // An exit that follows a signal was intentional.
     let mut signalled = HashSet::new();
-    while let Some(event) = past.next_past() {
-        // Skip exec events, which health checks generate constantly.
-        if event.action.starts_with("exec_") {
-            continue;
-        }
+    // Health checks generate exec events constantly.
+    for (node, event) in events.filter(|(_, event)| !event.action.starts_with("exec_")) {
         match event.action.as_str() {
             "kill" => drop(signalled.insert(event.actor.id.clone())),
             "start" => drop(signalled.remove(&event.actor.id)),
             _ => {}
         }
-        if let ("container", Some(name)) = (event.kind, event.actor.attributes.get("name")) {
+        if let ("container", Some(name)) = (event.kind.as_str(), event.actor.attributes.get("name")) {
             names.insert(event.actor.id.clone(), name.clone());
         }
-        lines.push(line(&event, signalled.contains(&event.actor.id)));
+        lines.push(line(&event, signalled.contains(&event.actor.id), node));
     }
     (lines, names)
 }
 
-fn line(event: &Event, is_wanted: bool) -> EventRow {
+fn line(event: &EventMessage, is_wanted: bool, node: String) -> EventRow {
     let detail = |key: &str| event.actor.attributes.get(key).map(String::as_str).unwrap_or_default();
     let name = match detail("name") {
         "" => event.actor.id.as_str(),
@@ -107,18 +119,19 @@ fn line(event: &Event, is_wanted: bool) -> EventRow {
     };
     let code = detail("exitCode");
     EventRow {
-        time: event.time,
-        event: said(event.kind, &event.action),
+        time: Timestamp::from_nanosecond(event.time_nano.into()).unwrap_or_default(),
+        node,
+        event: said(&event.kind, &event.action),
         is_bad: (event.action == "die" && code != "0" && !is_wanted)
             || event.action == "oom"
             || event.action.ends_with("unhealthy"),
         is_detail: ROUTINE_EVENTS.contains(&event.action.as_str()),
-        object: match event.kind {
+        object: match event.kind.as_str() {
             "container" => TableCell::link(plain(name), format!("/containers/{}", event.actor.id)),
             _ => plain(name).into(),
         },
         by: detail("hoist.dashboard").trim_start_matches("by ").to_owned(),
-        details: match (code, event.kind) {
+        details: match (code, event.kind.as_str()) {
             ("", "container") => detail("image").to_owned(),
             ("", _) => String::new(),
             (code, _) => format!("exit code {code}"),
@@ -144,6 +157,7 @@ fn changed(change: &AuditEntry, names: &HashMap<String, String>) -> EventRow {
         is_detail: false,
         object: TableCell::link(plain(name), if is_named { path } else { String::new() }),
         by: change.peer.name(),
+        node: String::new(),
         details: String::new(),
     }
 }
@@ -154,7 +168,10 @@ pub async fn show(
     wish: PageQuery,
 ) -> PageResult {
     let now = app.state.now();
-    let (mut lines, names) = happened(&app);
+    let others = app.ask_other_nodes::<EventMessage>(&format!("/events?since=1&until={}", api_timestamp(now))).await;
+    let own = app.own_name_in_cluster();
+    let (mut lines, names) =
+        happened(own_events(&app).into_iter().map(|event| (own.clone(), event)).chain(others.answers));
     lines.extend(app.state.history.changes().iter().map(|change| changed(change, &names)));
     lines.sort_by_key(|line| std::cmp::Reverse(line.time));
     let chosen = wish.text("show");
@@ -175,13 +192,14 @@ pub async fn show(
             line.object,
             line.by.into(),
             line.details.into(),
+            line.node.into(),
         ],
         buttons: Vec::new(),
     };
     let rows = lines.into_iter().map(row).collect();
     let empty = "Nothing has happened since the daemon started.";
     let table = DataTable { noun: "event", columns: EVENT_COLUMNS, rows, empty }.show(&wish);
-    let about = "What has happened on this machine since the daemon started, and who has changed what.";
+    let about = &format!("What has happened since the daemon started, and who has changed what. {}", others.note);
     let body = render(&FilteredListPage { title: "Events", about, choices, table });
     app.page(&session, &PageContent { title: "Events".into(), menu: "/events", body, ..PageContent::default() })
 }

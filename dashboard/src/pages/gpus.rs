@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::device::{DeviceHolderEntry, DeviceListEntry, DeviceListResponse};
+use hoist_api::error::ApiError;
 
+use super::jobs;
 use crate::{
     app::DashboardApp,
     data::gpu_day::{self, GpuHolders, GpuTimeline},
@@ -39,6 +41,8 @@ struct GpusPage {
     holders: Vec<(usize, String)>,
     /// The times at a quarter, a half and three quarters of the day.
     times: [String; 3],
+    /// The table of the jobs that will get GPUs next; empty if none waits.
+    next: String,
     table: String,
 }
 
@@ -47,37 +51,39 @@ pub async fn show(
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
-    const DEVICES_PATH: &str = "/hoist/v1/devices";
-    let listed =
-        match app.api.get::<DeviceListResponse>(session.peer.clone(), &format!("{DEVICES_PATH}?nodes=all")).await {
-            Ok(listed) => listed,
-            // A worker can list only its own devices.
-            Err(_) => app.api.get::<DeviceListResponse>(session.peer.clone(), DEVICES_PATH).await?,
-        };
+    let listed = devices(&app, &session).await?;
     let gpus: Vec<&DeviceListEntry> = listed.devices.iter().filter(|device| device.is_gpu()).collect();
     let nodes = gpus.iter().map(|gpu| &gpu.node).collect::<BTreeSet<_>>().len();
     let holds = gpu_day::holds(&app);
     let holders = GpuHolders::of(&holds);
-    let days = app.samples.gpus(|tracks| {
-        let day = |gpu: &&DeviceListEntry| {
-            let [node, kind, id] = [&gpu.node, &gpu.kind, &gpu.name].map(String::clone);
-            // Only this machine's GPUs are measured here.
-            let track = tracks.get(&format!("{kind}={id}")).filter(|_| node == app.state.facts().host_name);
-            let shown = if nodes > 1 { format!("{}, {node}", name(gpu)) } else { name(gpu) };
-            let held = holds.get(&(node, kind, id)).map_or(&[][..], Vec::as_slice);
-            render(&GpuTimeline::new(shown, held, &holders, track))
-        };
-        gpus.iter().take(MAX_GPU_TIMELINES).map(day).collect()
-    });
+    let day = |gpu: &&DeviceListEntry| {
+        let [node, kind, id] = [&gpu.node, &gpu.kind, &gpu.name].map(String::clone);
+        let shown = if nodes > 1 { format!("{}, {node}", name(gpu)) } else { name(gpu) };
+        let (key, held) = (format!("{kind}={id}"), holds.get(&(node, kind, id)).map_or(&[][..], Vec::as_slice));
+        app.samples
+            .machine(&gpu.node, |machine| render(&GpuTimeline::new(shown, held, &holders, machine.gpus.get(&key))))
+    };
+    let days = gpus.iter().take(MAX_GPU_TIMELINES).map(day).collect();
     let now = app.state.now();
     let times = [18, 12, 6].map(|hours| {
         let time = (now - jiff::SignedDuration::from_hours(hours)).to_zoned(jiff::tz::TimeZone::system());
         time.strftime("%H:%M").to_string()
     });
-    let rows = gpus.iter().map(|gpu| row(gpu)).collect();
-    let table = DataTable { noun: "GPU", columns: GPU_COLUMNS, rows, empty: NO_GPUS_MESSAGE }.show(&wish);
-    let body = render(&GpusPage { warnings: listed.warnings, days, holders: holders.legend(), times, table });
+    let (table, next) = (table(gpus.iter().copied()).show(&wish), jobs::expected_next(&app));
+    let body = render(&GpusPage { warnings: listed.warnings, days, holders: holders.legend(), times, next, table });
     app.page(&session, &PageContent { title: "GPUs".into(), menu: "/gpus", body, ..PageContent::default() })
+}
+
+pub async fn devices(app: &DashboardApp, session: &BrowserSession) -> Result<DeviceListResponse, ApiError> {
+    match app.api.get(session.peer.clone(), "/hoist/v1/devices?nodes=all").await {
+        Ok(listed) => Ok(listed),
+        // A worker can list only its own devices.
+        Err(_) => app.api.get(session.peer.clone(), "/hoist/v1/devices").await,
+    }
+}
+
+pub fn table<'a>(gpus: impl Iterator<Item = &'a DeviceListEntry>) -> DataTable {
+    DataTable { noun: "GPU", columns: GPU_COLUMNS, rows: gpus.map(row).collect(), empty: NO_GPUS_MESSAGE }
 }
 
 /// Returns the short display name of a GPU, or of a partition of one: `GPU 0`, `GPU 2:1`.

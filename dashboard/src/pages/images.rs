@@ -1,4 +1,4 @@
-//! `GET /images`: the images of this machine, and whether newer ones exist.
+//! `GET /images`: the images of all nodes, and whether newer ones exist for those of this machine.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -7,7 +7,9 @@ use std::{
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
+use hoist_api::dto::image::ImageListEntry;
 use hoist_image::{ImageListFilter, Reference};
+use hoist_proto::clock::Timestamp;
 
 use crate::{
     app::DashboardApp,
@@ -19,7 +21,7 @@ use crate::{
     list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
-    text::{age, bytes, count},
+    text::{bytes, count},
     work::OperationLabels,
 };
 
@@ -30,17 +32,41 @@ const IMAGE_COLUMNS: &[TableColumn] = &[
     column("Size", "number"),
     column("Created", "wide short"),
     column("ID", "wider short"),
+    column("Node", "short"),
 ];
 
 #[derive(Template)]
 #[template(path = "images.html")]
 struct ImagesPage {
+    note: String,
     table: String,
 }
 
 /// Returns an image's name with its tag, as shown in lists.
 fn with_tag(name: &str) -> String {
     Reference::parse(name).map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
+}
+
+/// The built-in image and reproducible builds are dated 1970, so their age is meaningless.
+fn created(time: Option<Timestamp>, now: Timestamp) -> TableCell {
+    time.filter(|time| time.as_second() > 0).map_or_else(TableCell::default, |time| TableCell::ago(time, now))
+}
+
+fn short_id(id: &str) -> TableCell {
+    id.trim_start_matches("sha256:").chars().take(12).collect::<String>().into()
+}
+
+fn row_elsewhere(image: &ImageListEntry, node: &str, now: Timestamp) -> TableRow {
+    let cells = vec![
+        TableCell::state(StatusTone::Idle, "elsewhere"),
+        if image.repo_tags.is_empty() { "<none>".into() } else { image.repo_tags.join(", ").into() },
+        TableCell::default(),
+        TableCell::number(bytes(image.size.unsigned_abs()), image.size as f64),
+        created(Timestamp::from_second(image.created).ok(), now),
+        short_id(&image.id),
+        node.into(),
+    ];
+    TableRow { cells, buttons: Vec::new() }
 }
 
 /// Describes which projects use an image that has a newer version.
@@ -69,6 +95,7 @@ pub async fn show(
         *users.entry(with_tag(&container.image)).or_default() += 1;
     }
     let now = app.state.now();
+    let own = app.own_name_in_cluster();
     let mut rows = Vec::new();
     for image in &images {
         let id = image.id.to_string();
@@ -92,22 +119,26 @@ pub async fn show(
                     TableCell::from(name.as_str()).below(why),
                     TableCell::number(number.to_string(), number as f64),
                     TableCell::number(bytes(image.size), image.size as f64),
-                    // The built-in image and reproducible builds are dated 1970, so their age is meaningless.
-                    image.created.filter(|created| created.as_second() > 0).map_or_else(
-                        TableCell::default,
-                        |created| {
-                            TableCell::number(format!("{} ago", age(created, now)), -(created.as_second() as f64))
-                        },
-                    ),
-                    id.strip_prefix("sha256:").unwrap_or(&id).chars().take(12).collect::<String>().into(),
+                    created(image.created, now),
+                    short_id(&id),
+                    own.as_str().into(),
                 ],
                 buttons: Vec::new(),
             });
         }
     }
+    let others = app.ask_other_nodes::<Vec<ImageListEntry>>("/images/json").await;
+    rows.extend(
+        others
+            .answers
+            .iter()
+            .flat_map(|(node, images)| images.iter().map(move |image| row_elsewhere(image, node, now))),
+    );
     let empty = "There are no images. \"hoist pull\" fetches one.";
-    let body =
-        render(&ImagesPage { table: DataTable { noun: "image", columns: IMAGE_COLUMNS, rows, empty }.show(&wish) });
+    let body = render(&ImagesPage {
+        note: others.note,
+        table: DataTable { noun: "image", columns: IMAGE_COLUMNS, rows, empty }.show(&wish),
+    });
     app.page(&session, &PageContent { title: "Images".into(), menu: "/images", body, ..PageContent::default() })
 }
 

@@ -1,6 +1,9 @@
 //! `/jobs`: the queue, the reasons why jobs are pending, and usage by user.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use askama::Template;
 use axum::{
@@ -14,7 +17,6 @@ use hoist_proto::{
     spec::{Job, JobState, QueueCaller, UsageRow},
 };
 
-use super::services;
 use crate::{
     api::url_encode,
     app::DashboardApp,
@@ -24,7 +26,7 @@ use crate::{
     list_query::PageQuery,
     session::BrowserSession,
     table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
-    text::{age, bytes, capitalize, count, short_time},
+    text::{age, bytes, count, short_time},
     work::OperationLabels,
 };
 
@@ -33,13 +35,15 @@ const JOB_COLUMNS: &[TableColumn] = &[
     column("Job", ""),
     column("Number", "wide number"),
     column("User", "short"),
-    column("Wants", "wide short"),
+    column("Requests", "wide short"),
     column("Node", "wide short"),
     column("Time", "wider number"),
 ];
 
-/// The index of the requested resources in [`JOB_COLUMNS`].
-const RESOURCES_COLUMN: usize = 4;
+/// Indices into [`JOB_COLUMNS`].
+const NAME_COLUMN: usize = 1;
+const NUMBER_COLUMN: usize = 2;
+pub(super) const RESOURCES_COLUMN: usize = 4;
 
 /// The chart of waiting jobs has a point for each quarter of an hour.
 const CHART_STEP_SECONDS: i64 = 15 * 60;
@@ -58,6 +62,8 @@ const WAIT_TIME_BUCKETS: [(i64, &str); 5] = [
 #[template(path = "jobs.html")]
 struct JobsPage {
     said: String,
+    /// The path that cancels the whole array.
+    cancel: Option<String>,
     charts: Vec<String>,
     table: String,
 }
@@ -78,7 +84,7 @@ pub async fn list(
     });
     let number = |state| jobs.iter().filter(|job| job.status.state == state).count();
     let said = format!("{} running, {} waiting", count(number(JobState::Running), "job"), number(JobState::Pending));
-    let rows = jobs.iter().map(|job| row(job, now)).collect();
+    let rows = rows(&jobs, now);
     let empty = "The queue is empty. \"hoist job submit\" adds a job.";
     let bars = [waits(&jobs), usage(&control.usage(&QueueCaller::default()), now)];
     let bars = bars.iter().filter(|bars| !bars.bars.is_empty()).map(render);
@@ -86,13 +92,14 @@ pub async fn list(
     let queue = (!jobs.is_empty()).then(|| queue(&jobs.iter().map(wait).collect::<Vec<_>>(), now).show());
     let body = render(&JobsPage {
         said,
+        cancel: None,
         charts: queue.into_iter().chain(bars).collect(),
         table: DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty }.show(&wish),
     });
     app.page(&session, &PageContent { title: "Jobs".into(), menu: "/jobs", body, ..PageContent::default() })
 }
 
-fn state_word(job: &Job) -> String {
+pub(super) fn state_word(job: &Job) -> String {
     match job.status.state {
         JobState::Pending if job.status.held => "held".into(),
         JobState::Pending => "waiting".into(),
@@ -101,7 +108,7 @@ fn state_word(job: &Job) -> String {
 }
 
 /// Describes why a job is pending or why it failed, and when it is expected to start.
-fn why(job: &Job, now: Timestamp) -> String {
+pub(super) fn why(job: &Job, now: Timestamp) -> String {
     let status = &job.status;
     // The state already shows that the job is held.
     let mut why = if status.reason == "held" { String::new() } else { status.reason.clone() };
@@ -111,7 +118,7 @@ fn why(job: &Job, now: Timestamp) -> String {
     why
 }
 
-fn row(job: &Job, now: Timestamp) -> TableRow {
+pub(super) fn row(job: &Job, now: Timestamp) -> TableRow {
     let status = &job.status;
     let tone = match status.state {
         JobState::Pending if status.held => StatusTone::Idle,
@@ -151,7 +158,8 @@ fn row(job: &Job, now: Timestamp) -> TableRow {
     let buttons = match status.state {
         JobState::Pending if status.held => vec![button("Release", "release"), button("Cancel", "cancel")],
         JobState::Pending => vec![button("Hold", "hold"), button("Cancel", "cancel")],
-        JobState::Running => vec![button("Cancel", "cancel")],
+        // Its own page asks first, because its work is lost.
+        JobState::Running => Vec::new(),
         _ => vec![button("Run again", "requeue")],
     };
     TableRow {
@@ -183,7 +191,7 @@ fn queue(waits: &[(Timestamp, Option<Timestamp>)], now: Timestamp) -> Chart {
     Chart {
         title: "Waiting jobs".into(),
         now: numbers.last().copied().unwrap_or(0).to_string(),
-        of: longest.map(|since| format!("the longest for {}", age(since, now))).unwrap_or_default(),
+        of: longest.map(|since| format!("· longest wait: {}", age(since, now))).unwrap_or_default(),
         spans: &[(CHART_POINTS_PER_DAY, "last day")],
         most: count(most, "job"),
         points: numbers.iter().map(|number| Some(*number as f32 / most.max(1) as f32)).collect(),
@@ -229,57 +237,44 @@ fn usage(rows: &[UsageRow], now: Timestamp) -> BarChart {
     BarChart { title: "GPU hours in the last 7 days", bars: users.iter().map(bar).collect() }
 }
 
-#[derive(Template)]
-#[template(path = "job.html")]
-struct JobDetailPage {
-    title: String,
-    tone: StatusTone,
-    state: String,
-    /// The user who submitted the job, and the resources that it requests.
-    about: String,
-    why: String,
-    before: String,
-    buttons: Vec<ActionButton>,
-    tasks: String,
+/// Returns a row for each job, but one for all jobs of an array, at the place of its first.
+fn rows(jobs: &[Job], now: Timestamp) -> Vec<TableRow> {
+    let mut arrays = HashMap::<u64, BTreeMap<String, usize>>::new();
+    for job in jobs.iter().filter(|job| job.array.is_some()) {
+        *arrays.entry(job.number).or_default().entry(state_word(job)).or_default() += 1;
+    }
+    let row = |job: &Job| {
+        if job.array.is_none() {
+            return Some(row(job, now));
+        }
+        let (states, mut row) = (arrays.remove(&job.number)?, row(job, now));
+        let counts: Vec<String> = states.iter().map(|(state, number)| format!("{number} {state}")).collect();
+        let name = if job.spec.name.is_empty() { job.number.to_string() } else { job.spec.name.clone() };
+        let about = format!("array of {}: {}", states.values().sum::<usize>(), counts.join(", "));
+        row.cells[NAME_COLUMN] = TableCell::link(name, format!("/jobs/{}", job.number)).below(about);
+        row.cells[NUMBER_COLUMN] = TableCell::number(job.number.to_string(), job.number as f64);
+        Some(TableRow { buttons: Vec::new(), ..row })
+    };
+    jobs.iter().filter_map(row).collect()
 }
 
-/// `GET /jobs/{name}`: one job and its containers, or all of an array.
-pub async fn show(
-    With(app): With<DashboardApp>,
-    Extension(session): Extension<Arc<BrowserSession>>,
-    Path(name): Path<String>,
-    wish: PageQuery,
-) -> PageResult {
-    let control = app.state.control()?;
-    let (jobs, now) = (control.jobs_named(&QueueCaller::default(), &name)?, app.state.now());
-    if let [job] = jobs.as_slice() {
-        let tasks: Vec<_> = control.job_tasks(&QueueCaller::default(), &name)?.into_iter().map(Arc::new).collect();
-        let shown = row(job, now);
-        let mut about = format!("Submitted by {} {} ago", job.user, age(job.meta.created, now));
-        if !shown.cells[RESOURCES_COLUMN].text.is_empty() {
-            about.push_str(&format!(", wants {}", shown.cells[RESOURCES_COLUMN].text));
-        }
-        let empty = "This job has not started yet.";
-        let tasks =
-            DataTable { noun: "task", columns: services::TASK_COLUMNS, rows: services::rows(&app, &tasks), empty }
-                .plain();
-        let title = format!("Job {} {}", job.label(), job.spec.name).trim_end().to_owned();
-        let body = render(&JobDetailPage {
-            title: title.clone(),
-            tone: shown.cells[0].tone.unwrap_or_default(),
-            state: state_word(job),
-            about,
-            why: capitalize(&why(job, now)),
-            before: job.status.before.clone(),
-            buttons: shown.buttons,
-            tasks,
-        });
-        return app.page(&session, &PageContent { title, menu: "/jobs", body, ..PageContent::default() });
-    }
+/// Renders the waiting jobs that need devices, in the order of their expected starts; nothing if there are none.
+pub fn expected_next(app: &DashboardApp) -> String {
+    let mut jobs = app.state.member.control().map(|control| control.jobs(&QueueCaller::default())).unwrap_or_default();
+    let needs_devices = |job: &Job| !job.spec.each.devices.is_empty() || !job.spec.each.requests.is_empty();
+    jobs.retain(|job| job.status.state == JobState::Pending && !job.status.held && needs_devices(job));
+    jobs.sort_by_key(|job| job.status.expected.unwrap_or(Timestamp::MAX));
+    let table = DataTable { noun: "job", columns: JOB_COLUMNS, rows: rows(&jobs, app.state.now()), empty: "" };
+    if jobs.is_empty() { String::new() } else { table.plain() }
+}
+
+/// Renders the jobs of an array.
+pub(super) fn array_page(name: &str, jobs: &[Job], now: Timestamp, wish: &PageQuery) -> String {
     let rows = jobs.iter().map(|job| row(job, now)).collect();
-    let table = DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty: "There are no jobs." }.show(&wish);
-    let body = render(&JobsPage { said: format!("Array {name}"), charts: Vec::new(), table });
-    app.page(&session, &PageContent { title: format!("Jobs {name}"), menu: "/jobs", body, ..PageContent::default() })
+    let table = DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty: "There are no jobs." }.show(wish);
+    let cancel =
+        jobs.iter().any(|job| !job.status.state.is_final()).then(|| format!("/jobs/{}/cancel", url_encode(name)));
+    render(&JobsPage { said: format!("Array {name}"), cancel, charts: Vec::new(), table })
 }
 
 /// `POST /jobs/{name}/{verb}`

@@ -16,8 +16,9 @@ use crate::{
     frame::{PageContent, PageResult as Answer, render},
     list_query::PageQuery,
     log_lines,
+    log_style::readable,
     session::BrowserSession,
-    text::{StyledSpan, bytes, count, exact, plain, short_time},
+    text::{StyledSpan, boundary, bytes, count, exact, plain, short_time},
 };
 
 /// The selectable time ranges, in the API's format.
@@ -30,6 +31,7 @@ const TIME_RANGES: [(&str, &str); 6] = [
     ("720h", "last 30 days"),
 ];
 const MAX_RESULT_LINES: usize = 200;
+const MATCH_CONTEXT_BYTES: usize = 300;
 /// Without a search text: the lines read per container, and the maximum number of containers with and without a filter.
 const LINES_PER_CONTAINER: usize = 100;
 const MAX_MERGED_CONTAINERS: usize = 30;
@@ -57,7 +59,7 @@ impl LogLineView {
             time: short_time(line.time, now),
             exact: exact(line.time),
             is_error: line.is_error,
-            pieces: line.pieces.clone(),
+            pieces: readable(&line.pieces),
             name: String::new(),
             path: String::new(),
             context: String::new(),
@@ -78,6 +80,15 @@ fn pattern(words: &str, is_regex: bool) -> Option<Regex> {
     let any_case = !is_regex && !words.chars().any(char::is_uppercase);
     let pattern = if is_regex { words.to_owned() } else { regex::escape(words) };
     RegexBuilder::new(&pattern).case_insensitive(any_case).build().ok()
+}
+
+/// Returns the part of a long line around its first match.
+fn around_match(text: String, pattern: Option<&Regex>) -> String {
+    let start = pattern.and_then(|pattern| pattern.find(&text)).map_or(0, |found| found.start());
+    let [from, to] =
+        [start.saturating_sub(MATCH_CONTEXT_BYTES), start + MATCH_CONTEXT_BYTES].map(|at| boundary(&text, at));
+    let cut = |is_cut: bool| if is_cut { "…" } else { "" };
+    format!("{}{}{}", cut(from > 0), &text[from..to], cut(to < text.len()))
 }
 
 /// Splits a line at the search matches.
@@ -213,7 +224,7 @@ pub async fn show(
         let pattern = pattern(words, is_regex);
         lines.extend(found.lines.iter().map(|line| {
             let time = line.time.parse().unwrap_or(now);
-            let pieces = marked(&plain(&line.text), pattern.as_ref());
+            let pieces = marked(&around_match(plain(&line.text), pattern.as_ref()), pattern.as_ref());
             let read = log_lines::DisplayLogLine { time, is_error: line.stderr, pieces };
             LogLineView::of(&read, now).in_container(&line.container, &line.id, time)
         }));

@@ -4,7 +4,8 @@ use std::{collections::HashMap, sync::Arc};
 
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::network::Network;
-use hoist_proto::spec::{Availability, NodeState, TaskState};
+use hoist_api::dto::volume::VolumeList;
+use hoist_proto::spec::TaskState;
 use hoist_toolbox::blocking;
 
 use super::containers::FilteredListPage;
@@ -17,8 +18,13 @@ use crate::{
     text::{age, bytes},
 };
 
-const VOLUME_COLUMNS: &[TableColumn] =
-    &[column("State", "short"), column("Name", ""), column("Used by", ""), column("Created", "wide short")];
+const VOLUME_COLUMNS: &[TableColumn] = &[
+    column("State", "short"),
+    column("Name", ""),
+    column("Used by", ""),
+    column("Created", "wide short"),
+    column("Node", "short"),
+];
 const NETWORK_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Name", ""),
@@ -31,13 +37,14 @@ const NODE_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Name", ""),
     column("Tasks", "number"),
-    column("Cores", "number"),
-    column("Memory", "number"),
+    column("CPU", "number"),
+    column("Memory", "wide number"),
+    column("Disk free", "wider number"),
     column("Devices", "wide"),
     column("Version", "wider"),
 ];
 
-fn page(
+pub(super) fn page(
     app: &DashboardApp,
     session: &BrowserSession,
     title: &str,
@@ -59,12 +66,12 @@ pub async fn volumes(
     let containers = app.containers().await;
     let names: HashMap<&str, &str> = containers.iter().map(|one| (one.id.as_str(), one.name.as_str())).collect();
     let now = app.state.now();
+    let own = app.own_name_in_cluster();
     let row = |volume: &hoist_volume::Volume| {
         let users: Vec<&str> =
             volume.users.iter().map(|id| names.get(id.as_str()).copied().unwrap_or(id.as_str())).collect();
         let state = if users.is_empty() { (StatusTone::Idle, "unused") } else { (StatusTone::Good, "in use") };
-        let created =
-            TableCell::number(format!("{} ago", age(volume.created, now)), -(volume.created.as_second() as f64));
+        let created = TableCell::ago(volume.created, now);
         // The names of anonymous volumes are long numbers.
         let (short, below) = if volume.anonymous {
             (volume.name.get(..12).unwrap_or(&volume.name), "anonymous volume")
@@ -74,16 +81,35 @@ pub async fn volumes(
         TableRow {
             cells: vec![
                 TableCell::state(state.0, state.1),
-                TableCell::link(short, format!("/volumes/{}", volume.name)).below(below),
+                TableCell::link(
+                    short,
+                    if session.may_act() { format!("/volumes/{}", volume.name) } else { String::new() },
+                )
+                .below(below),
                 some(&users).into(),
                 created,
+                own.as_str().into(),
             ],
             buttons: Vec::new(),
         }
     };
-    let rows = volumes.iter().map(row).collect();
+    let mut rows: Vec<TableRow> = volumes.iter().map(row).collect();
+    let others = app.ask_other_nodes::<VolumeList>("/volumes").await;
+    for (node, list) in &others.answers {
+        rows.extend(list.volumes.iter().map(|volume| {
+            let created = volume.created_at.parse().map_or_else(|_| TableCell::default(), |at| TableCell::ago(at, now));
+            let cells = vec![
+                TableCell::state(StatusTone::Idle, "elsewhere"),
+                volume.name.as_str().into(),
+                TableCell::default(),
+                created,
+                node.as_str().into(),
+            ];
+            TableRow { cells, buttons: Vec::new() }
+        }));
+    }
     let table = DataTable { noun: "volume", columns: VOLUME_COLUMNS, rows, empty: "There are no volumes. Compose files declare them under \"volumes:\", and \"hoist volume create\" creates one." }.show(&wish);
-    page(&app, &session, "Volumes", "/volumes", "", table)
+    page(&app, &session, "Volumes", "/volumes", &others.note, table)
 }
 
 pub async fn networks(
@@ -144,13 +170,7 @@ pub async fn nodes(
     let control = app.state.control()?;
     let now = app.state.now();
     let row = |node: &hoist_proto::spec::Node| {
-        let (tone, state) = match (node.status.state, node.spec.availability) {
-            (NodeState::Ready, Availability::Active) => (StatusTone::Good, "ready"),
-            (NodeState::Ready, Availability::Drain) => (StatusTone::Idle, "drained"),
-            (NodeState::Ready, Availability::Pause) => (StatusTone::Idle, "paused"),
-            (NodeState::Unknown, _) => (StatusTone::Busy, "unknown"),
-            (NodeState::Down | NodeState::Disconnected, _) => (StatusTone::Bad, "down"),
-        };
+        let (tone, state) = super::node::state(node);
         let tasks = control
             .tasks_on(&node.id)
             .iter()
@@ -159,15 +179,22 @@ pub async fn nodes(
         let machine = &node.description;
         let devices: Vec<String> =
             machine.devices.iter().map(|kind| format!("{} {}", kind.devices.len(), kind.name)).collect();
+        let (used, disk) =
+            app.samples.machine(node.display_name(), |history| (history.usage.samples.now, history.disk));
+        let cores = machine.nano_cpus as f64 / 1e9;
         let role = if node.manager { "manager" } else { "worker" };
         TableRow {
             cells: vec![
                 TableCell::state(tone, state),
-                TableCell::from(node.display_name())
+                TableCell::link(node.display_name(), format!("/nodes/{}", node.id))
                     .below(format!("{role}, {state} for {}", age(node.status.since, now))),
                 TableCell::number(tasks.to_string(), tasks as f64),
-                TableCell::number(format!("{}", machine.nano_cpus as f64 / 1e9), machine.nano_cpus as f64),
-                TableCell::number(bytes(machine.memory), machine.memory as f64),
+                TableCell::number(
+                    format!("{:.0} % of {cores}", f64::from(used.cpu) / cores.max(1.0) * 100.0),
+                    f64::from(used.cpu),
+                ),
+                TableCell::number(format!("{} of {}", bytes(used.memory), bytes(machine.memory)), used.memory as f64),
+                disk.map_or_else(TableCell::default, |(free, _)| TableCell::number(bytes(free), free as f64)),
                 devices.join(", ").into(),
                 machine.engine_version.as_str().into(),
             ],

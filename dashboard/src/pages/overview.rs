@@ -8,16 +8,14 @@ use hoist_proto::spec::{JobState, NodeState};
 
 use crate::{
     app::DashboardApp,
-    chart::Chart,
     data::{
         attention::{self, AttentionItem, free},
-        containers,
+        containers, usage_charts,
     },
     frame::{PageContent, PageResult, render},
-    samples::{HOUR_CHART_RANGES, machine_memory},
     session::BrowserSession,
     table::StatusTone,
-    text::{bytes, count},
+    text::bytes,
 };
 
 /// The maximum number of problems shown; more would distract from the first ones.
@@ -76,7 +74,11 @@ pub async fn show(With(app): With<DashboardApp>, Extension(session): Extension<A
         path: "/disk",
     }));
     let title = if urgent == 0 { "Overview".to_owned() } else { format!("({urgent}) Overview") };
-    let body = render(&OverviewPage { problems, more, head, is_new, counts, charts: charts(&app) });
+    let processors = std::thread::available_parallelism().map_or(1.0, |count| count.get() as f32);
+    let memory = rustix::system::sysinfo();
+    let charts =
+        usage_charts::of_machine(&app, &app.own_name(), processors, memory.totalram * u64::from(memory.mem_unit));
+    let body = render(&OverviewPage { problems, more, head, is_new, counts, charts });
     app.page(&session, &PageContent { title, menu: "/", body, ..PageContent::default() })
 }
 
@@ -100,65 +102,4 @@ async fn counts(app: &DashboardApp) -> Vec<ObjectCount> {
         counts.push(ObjectCount::new(waiting, waiting, "job", "waiting", "/jobs"));
     }
     counts
-}
-
-/// Draws the machine's last hour.
-fn charts(app: &DashboardApp) -> Vec<String> {
-    let processors = std::thread::available_parallelism().map_or(1.0, |count| count.get() as f32);
-    let (total, _) = machine_memory(&fs_err::read_to_string("/proc/meminfo").unwrap_or_default());
-    let most = |values: &[Option<f32>]| values.iter().flatten().copied().fold(0.0_f32, f32::max);
-    let mut charts = app.samples.machine(|track| {
-        let cpu = track.hour(|used| used.cpu / processors);
-        let memory = track.hour(|used| used.memory as f32 / total.max(1) as f32);
-        let network = track.hour(|used| used.network);
-        // The scale begins at 1 MB/s, so that an idle machine looks idle.
-        let top = most(&network).max(1e6);
-        vec![
-            Chart {
-                title: "CPU".into(),
-                now: format!("{:.0} %", track.now.cpu / processors * 100.0),
-                of: format!("of {}", count(processors as usize, "core")),
-                spans: HOUR_CHART_RANGES,
-                most: format!("{:.0} %", most(&cpu) * 100.0),
-                points: cpu,
-            },
-            Chart {
-                title: "Memory".into(),
-                now: bytes(track.now.memory),
-                of: format!("of {}", bytes(total)),
-                spans: HOUR_CHART_RANGES,
-                most: format!("{:.0} %", most(&memory) * 100.0),
-                points: memory,
-            },
-            Chart {
-                title: "Network".into(),
-                now: format!("{}/s", bytes(track.now.network as u64)),
-                of: String::new(),
-                spans: HOUR_CHART_RANGES,
-                most: format!("{}/s", bytes(most(&network) as u64)),
-                points: network.iter().map(|value| value.map(|value| value / top)).collect(),
-            },
-        ]
-    });
-    let gpus = app.samples.gpus(|tracks| {
-        let all: Vec<Vec<Option<f32>>> = tracks.values().map(|track| track.hour.hour(|used| used.busy)).collect();
-        let now = tracks.values().map(|track| track.hour.now.busy).sum::<f32>() / all.len().max(1) as f32;
-        let mean = |place: usize| {
-            let known: Vec<f32> = all.iter().filter_map(|one| one[place]).collect();
-            (!known.is_empty()).then(|| known.iter().sum::<f32>() / known.len() as f32)
-        };
-        let points: Vec<Option<f32>> = (0..all.first().map_or(0, Vec::len)).map(mean).collect();
-        (all.len(), now, points)
-    });
-    if let (number @ 1.., now, points) = gpus {
-        charts.push(Chart {
-            title: "GPUs".into(),
-            now: format!("{:.0} %", now * 100.0),
-            of: format!("of {number}"),
-            spans: HOUR_CHART_RANGES,
-            most: format!("{:.0} %", most(&points) * 100.0),
-            points,
-        });
-    }
-    charts.iter().map(Chart::show).collect()
 }

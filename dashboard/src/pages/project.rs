@@ -10,22 +10,25 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_api::error::ApiError;
-use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, Service, Task};
+use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, RevisionSummary, RollbackOptions, Service, Task, UpRequest};
 use hoist_toolbox::json;
 
+use super::containers::FilteredListPage;
 use crate::{
     api::url_encode,
     app::DashboardApp,
     data::{
         containers::{self, ContainerRow},
+        edited_files::EditedFiles,
         image_updates::ImageUpdateStatus,
         project_files, services,
     },
     frame::{PageContent, PageResult, redirect_to, render},
     list_query::PageQuery,
+    merged_log,
     session::BrowserSession,
-    table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
-    text::plain,
+    table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
+    text::{age, plain_lines},
     work::{OperationLabels, ProjectOperation, ProjectSource},
 };
 
@@ -58,6 +61,8 @@ struct ProjectChangesPage {
 }
 
 const CHANGE_COLUMNS: &[TableColumn] = &[column("Change", ""), column("Object", ""), column("Why", "")];
+const REVISION_COLUMNS: &[TableColumn] =
+    &[column("Revision", "short"), column("Changes", ""), column("Made", "wide short")];
 
 pub async fn show(
     With(app): With<DashboardApp>,
@@ -81,7 +86,7 @@ pub async fn show(
         all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(ImageUpdateStatus::Yes)).collect();
     // The project's name is already in the heading.
     let service = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
-        let mut row = services::row(service, tasks);
+        let mut row = services::row(service, tasks, app.state.now());
         row.cells[services::PROJECT_COLUMN] = TableCell::default();
         let name = &mut row.cells[services::NAME_COLUMN].text;
         *name = name.strip_prefix(&name_prefix).unwrap_or(name.as_str()).to_owned();
@@ -118,7 +123,7 @@ pub async fn show(
     app.page(&session, &PageContent { title: name, menu: "/projects", body, ..PageContent::default() })
 }
 
-fn origin(app: &DashboardApp, name: &str) -> Result<ProjectSource, ApiError> {
+pub(super) fn origin(app: &DashboardApp, name: &str) -> Result<ProjectSource, ApiError> {
     app.origin(name).ok_or_else(|| ApiError::not_found(format!("the files of project {name} are not known")))
 }
 
@@ -130,16 +135,45 @@ pub async fn changes(
 ) -> PageResult {
     let origin = origin(&app, &name)?;
     let planned = async {
-        let request = project_files::request(&name, &origin, false).await?;
-        let request = json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?;
-        let path = format!("/hoist/v1/projects/{}/plan", url_encode(&name));
-        let plan = app.api.call(session.peer.clone(), Method::POST, &path, Some(&request)).await?;
-        json::from_slice::<Plan>(&plan).map_err(|error| ApiError::internal(error.to_string()))
+        plan(&app, &session, &name, &project_files::request(&name, &origin, false, EditedFiles::default()).await?).await
     };
-    let (plan, problem) = match planned.await {
+    let (mut plan, mut problem) = match planned.await {
         Ok(plan) => (plan, String::new()),
         Err(error) => (Plan::default(), error.message),
     };
+    // Messages quote the files.
+    if !session.may_act() {
+        plan.warnings.clear();
+        if !problem.is_empty() {
+            problem = "The files cannot be compared. The reason may quote them, so your role does not see it.".into();
+        }
+    }
+    let (title, table) = (format!("{name}: changes"), plan_table(&plan));
+    let body = render(&ProjectChangesPage {
+        path: format!("/projects/{}", url_encode(&name)),
+        name,
+        directory: origin.directory,
+        count: table.rows.len(),
+        table: table.plain(),
+        warnings: plan.warnings,
+        problem: plain_lines(&problem),
+    });
+    app.page(&session, &PageContent { title, menu: "/projects", body, is_still: true, ..PageContent::default() })
+}
+
+pub(super) async fn plan(
+    app: &DashboardApp,
+    session: &BrowserSession,
+    name: &str,
+    request: &UpRequest,
+) -> Result<Plan, ApiError> {
+    let request = json::to_value(request).map_err(|error| ApiError::internal(error.to_string()))?;
+    let path = format!("/hoist/v1/projects/{}/plan", url_encode(name));
+    let plan = app.api.call(session.peer.clone(), Method::POST, &path, Some(&request)).await?;
+    json::from_slice(&plan).map_err(|error| ApiError::internal(error.to_string()))
+}
+
+pub(super) fn plan_table(plan: &Plan) -> DataTable {
     let tone = |action| match action {
         PlanAction::Remove | PlanAction::Stop => StatusTone::Bad,
         PlanAction::Recreate | PlanAction::Restart | PlanAction::Update => StatusTone::Warn,
@@ -156,74 +190,123 @@ pub async fn changes(
         buttons: Vec::new(),
     };
     let rows: Vec<TableRow> = steps.iter().map(row).collect();
-    let title = format!("{name}: changes");
-    let body = render(&ProjectChangesPage {
-        path: format!("/projects/{}", url_encode(&name)),
-        name,
-        directory: origin.directory,
-        count: rows.len(),
-        table: DataTable {
-            noun: "change",
-            columns: CHANGE_COLUMNS,
-            rows,
-            empty: "The project matches its compose files.",
+    DataTable { noun: "change", columns: CHANGE_COLUMNS, rows, empty: "The project matches its compose files." }
+}
+
+/// `GET /projects/{name}/history`
+pub async fn history(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(name): Path<String>,
+) -> PageResult {
+    let (mut revisions, now) = (app.state.control()?.revisions(&name)?, app.state.now());
+    revisions.sort_by_key(|revision| std::cmp::Reverse(revision.number));
+    let row = |(place, revision): (usize, &RevisionSummary)| {
+        let (number, path) =
+            (revision.number, format!("/projects/{}/rollback?revision={}", url_encode(&name), revision.number));
+        TableRow {
+            cells: vec![
+                number.to_string().into(),
+                TableCell::from(revision.changes.join(", ")).below(&revision.cause),
+                format!("{} ago", age(revision.created, now)).into(),
+            ],
+            buttons: Vec::from_iter((place > 0).then(|| ActionButton {
+                text: "Roll back",
+                to: format!("to revision {number}"),
+                path,
+            })),
         }
-        .plain(),
-        warnings: plan.warnings,
-        problem: plain_lines(&problem),
-    });
-    app.page(&session, &PageContent { title, menu: "/projects", body, is_still: true, ..PageContent::default() })
+    };
+    let rows = revisions.iter().enumerate().map(row).collect();
+    let table =
+        DataTable { noun: "revision", columns: REVISION_COLUMNS, rows, empty: "There are no revisions." }.plain();
+    let (title, about) = (
+        format!("{name}: history"),
+        "A rollback restores the images and settings of a revision. Volumes and the project's files stay as they are.",
+    );
+    let body = render(&FilteredListPage { title: &title, about, choices: Vec::new(), table });
+    app.page(&session, &PageContent { title, menu: "/projects", body, ..PageContent::default() })
 }
 
-/// Keeps line breaks, because errors in compose files have one line per problem.
-fn plain_lines(text: &str) -> String {
-    text.lines().map(plain).collect::<Vec<_>>().join("\n")
+#[derive(Template)]
+#[template(path = "project_log.html")]
+struct ProjectLogPage<'a> {
+    name: &'a str,
+    log: String,
 }
 
-/// `POST /projects/{name}/{verb}`: `up`, `down`, `start` and `stop`.
+/// `GET /projects/{name}/logs`
+pub async fn logs(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(name): Path<String>,
+) -> PageResult {
+    let log = format!("project:{}", app.state.control()?.project(&name)?.summary.name);
+    let body = render(&ProjectLogPage { name: &name, log: merged_log::show(&app, &session, &log).await });
+    app.page(&session, &PageContent { title: format!("{name}: logs"), menu: "/projects", body, log, is_still: false })
+}
+
+/// `POST /projects/{name}/{verb}`: `up`, `down`, `start`, `stop` and `rollback`.
 pub async fn change(
     With(app): With<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((name, verb)): Path<(String, String)>,
+    query: PageQuery,
     form: String,
 ) -> PageResult {
     let form = PageQuery::from_form(&form);
-    let (doing, done) = match verb.as_str() {
+    let body = match verb.as_str() {
+        "up" => {
+            let (origin, pull) = (origin(&app, &name)?, !form.text("pull").is_empty());
+            Some(serde_json::json!(project_files::request(&name, &origin, pull, EditedFiles::default()).await?))
+        }
+        "down" if !form.text("volumes").is_empty() => Some(serde_json::json!({ "volumes": true })),
+        "rollback" => {
+            let revision = query.text("revision").parse().map_err(|_| ApiError::bad_request("invalid revision"))?;
+            Some(serde_json::json!(RollbackOptions { revision: Some(revision), wait: false }))
+        }
+        _ => None,
+    };
+    operate(&app, &session, &name, &verb, body).await
+}
+
+/// Begins an operation on a project, and leads to the page that shows its progress.
+pub(super) async fn operate(
+    app: &DashboardApp,
+    session: &Arc<BrowserSession>,
+    name: &str,
+    verb: &str,
+    body: Option<serde_json::Value>,
+) -> PageResult {
+    let (doing, done) = match verb {
         "up" => ("Bringing up", "up"),
         "down" => ("Taking down", "down"),
         "start" => ("Starting", "started"),
         "stop" => ("Stopping", "stopped"),
+        "rollback" => ("Rolling back", "rolled back"),
         _ => return Err(ApiError::not_found(format!("unknown action {verb:?}")).into()),
     };
-    let known = app.origin(&name).unwrap_or_default();
-    let body = match verb.as_str() {
-        "up" => {
-            let request = project_files::request(&name, &origin(&app, &name)?, !form.text("pull").is_empty()).await?;
-            Some(json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?)
-        }
-        "down" if !form.text("volumes").is_empty() => Some(serde_json::json!({ "volumes": true })),
-        _ => None,
-    };
+    let known = app.origin(name).unwrap_or_default();
     let title = format!("{doing} {name}");
-    app.works.begin(&name, &title, known)?;
+    app.works.begin(name, &title, known)?;
     let words = OperationLabels {
         doing: title,
         done: format!("Project {name} is {done}"),
         to_do: format!("{verb} project {name}"),
     };
-    let path = format!("/hoist/v1/projects/{}/{verb}", url_encode(&name));
-    let (here, peer, project) = (app.clone(), session.peer.clone(), name.clone());
+    let path = format!("/hoist/v1/projects/{}/{verb}", url_encode(name));
+    let (here, peer, project) = (app.clone(), session.peer.clone(), name.to_owned());
     let work = async move {
         let result = follow(&here, peer, &path, body, &project).await;
         here.works.end(&project);
         result
     };
-    app.change(&session, words, work).await;
-    redirect_to(&format!("/projects/{}", url_encode(&name)))
+    app.change(session, words, work).await;
+    redirect_to(&format!("/projects/{}", url_encode(name)))
 }
 
 /// Applies a change and records its progress.
-async fn follow(
+pub(super) async fn follow(
     app: &DashboardApp,
     peer: hoist_api::client_identity::ClientIdentity,
     path: &str,

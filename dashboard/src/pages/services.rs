@@ -36,36 +36,12 @@ pub async fn list(
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
-    let rows = services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks)).collect();
+    let rows =
+        services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks, app.state.now())).collect();
     let empty = "There are no services. Create them from a compose file with \"hoist up\", or individually with \"hoist service create\".";
     let table = DataTable { noun: "service", columns: services::SERVICE_COLUMNS, rows, empty }.show(&wish);
     let body = render(&FilteredListPage { title: "Services", about: "", choices: Vec::new(), table });
     app.page(&session, &PageContent { title: "Services".into(), menu: "/services", body, ..PageContent::default() })
-}
-
-/// `GET /services/{id}`: a service's tasks, including those that failed earlier.
-pub async fn show(
-    With(app): With<DashboardApp>,
-    Extension(session): Extension<Arc<BrowserSession>>,
-    Path(id): Path<String>,
-    wish: PageQuery,
-) -> PageResult {
-    let control = app.state.control()?;
-    let service = control.service(&id)?;
-    let mut tasks = control.tasks_of(&service.id);
-    tasks.sort_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
-    let (_, word, why) = services::state(&service, &tasks);
-    let about = if why.is_empty() { word } else { format!("{word}: {why}") };
-    let table = DataTable {
-        noun: "task",
-        columns: TASK_COLUMNS,
-        rows: rows(&app, &tasks),
-        empty: "This service has no tasks.",
-    }
-    .show(&wish);
-    let title = service.spec.name.clone();
-    let body = render(&FilteredListPage { title: &title, about: &about, choices: Vec::new(), table });
-    app.page(&session, &PageContent { title, menu: "/services", body, ..PageContent::default() })
 }
 
 /// Returns a row for each task.

@@ -27,7 +27,7 @@ use crate::{
     list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, TableCell, TableColumn, TableRow, column},
-    text::{age, bytes, plain},
+    text::{bytes, plain},
 };
 
 const FILE_COLUMNS: &[TableColumn] = &[column("Name", ""), column("Size", "number"), column("Changed", "wide")];
@@ -67,12 +67,12 @@ pub async fn show(
 ) -> PageResult {
     // Files often contain secrets, as environment variables do.
     if !session.may_act() {
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "Read-only accounts cannot browse volumes.").into());
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "Your role cannot browse volumes.").into());
     }
     let volume = app.state.engine.volumes().inspect(&name).map_err(|error| ApiError::not_found(error.to_string()))?;
     let inside = wish.exact("path").trim_matches('/').to_owned();
-    let (root, place) = (volume.mountpoint.clone(), inside.clone());
-    let found = blocking(move || open(&root, &place)).await.map_err(|error| {
+    let (root, place, filter) = (volume.mountpoint.clone(), inside.clone(), wish.text("q").to_lowercase());
+    let found = blocking(move || open(&root, &place, &filter)).await.map_err(|error| {
         let place = if inside.is_empty() { "its files" } else { &inside };
         ApiError::not_found(format!("cannot read {place} of volume {name}: {error}"))
     })?;
@@ -92,7 +92,9 @@ pub async fn show(
         let is_open = is_directory || entry.kind == FileType::RegularFile;
         TableRow {
             cells: vec![
-                if is_open {
+                if entry.name.contains(char::REPLACEMENT_CHARACTER) {
+                    TableCell::from(shown).below("its name is not UTF-8; hoist volume export includes it")
+                } else if is_open {
                     TableCell::link(shown, address(&path))
                 } else {
                     TableCell::from(shown).below("not a file")
@@ -102,9 +104,7 @@ pub async fn show(
                 } else {
                     TableCell::number(bytes(entry.size), entry.size as f64)
                 },
-                entry.changed.map_or_else(TableCell::default, |changed| {
-                    TableCell::number(format!("{} ago", age(changed, now)), -(changed.as_second() as f64))
-                }),
+                entry.changed.map_or_else(TableCell::default, |changed| TableCell::ago(changed, now)),
             ],
             buttons: Vec::new(),
         }
@@ -129,8 +129,9 @@ pub async fn show(
     )
 }
 
-/// Opens a file or directory below a volume's root; symbolic links cannot lead out of it.
-fn open(root: &FilePath, inside: &str) -> std::io::Result<OpenedVolumePath> {
+/// Opens a file or directory below a volume's root; symbolic links cannot lead out of it. Only entries whose
+/// name has all words of `filter` are listed.
+fn open(root: &FilePath, inside: &str, filter: &str) -> std::io::Result<OpenedVolumePath> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags | OFlags::DIRECTORY, Mode::empty())?;
     let inside = if inside.is_empty() { "." } else { inside };
@@ -152,7 +153,8 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<OpenedVolumePath> {
     for entry in Dir::read_from(&file)? {
         let entry = entry?;
         let name = entry.file_name();
-        if matches!(name.to_bytes(), b"." | b"..") {
+        let lower = name.to_string_lossy().to_lowercase();
+        if matches!(name.to_bytes(), b"." | b"..") || !filter.split_whitespace().all(|word| lower.contains(word)) {
             continue;
         }
         if entries.len() == MAX_DIRECTORY_ENTRIES {
@@ -208,7 +210,7 @@ mod tests {
         std::fs::write(root.join("a <b>"), "hello").unwrap();
         std::os::unix::fs::symlink("../secret", root.join("up")).unwrap();
         std::os::unix::fs::symlink("/logs", root.join("logs-now")).unwrap();
-        let names = |inside: &str| match open(&root, inside).unwrap() {
+        let names = |inside: &str| match open(&root, inside, "").unwrap() {
             OpenedVolumePath::Directory(entries, _) => entries.into_iter().map(|entry| entry.name).collect::<Vec<_>>(),
             OpenedVolumePath::File(_, size) => vec![size.to_string()],
         };
@@ -217,9 +219,9 @@ mod tests {
         // In a container, the link leads to the volume's own directory as well.
         assert_eq!(names("logs-now"), [] as [&str; 0]);
         for outside in ["up", "../secret", "/etc/passwd"] {
-            assert!(open(&root, outside).is_err(), "{outside}");
+            assert!(open(&root, outside, "").is_err(), "{outside}");
         }
         rustix::fs::mkfifoat(rustix::fs::CWD, root.join("pipe"), Mode::RWXU).unwrap();
-        assert!(open(&root, "pipe").is_err_and(|error| error.to_string().contains("neither")));
+        assert!(open(&root, "pipe", "").is_err_and(|error| error.to_string().contains("neither")));
     }
 }

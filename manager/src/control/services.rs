@@ -27,6 +27,9 @@ use crate::{
 
 pub(super) use check::check_name;
 
+/// The digits of a container's id that `ps` prints.
+const SHORT_ID_LENGTH: usize = 12;
+
 /// The definition that a service is changed to.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ServiceChange {
@@ -156,9 +159,24 @@ impl ControlApi {
             .await
     }
 
-    /// Explains for each node whether it can take a task, and why the task prefers one node.
+    /// Explains for each node whether it can take a task, and why the task prefers one node. `id` may also be
+    /// `SERVICE.SLOT`, or the name or id of the task's container.
     pub fn explain(&self, id: &str) -> Result<TaskExplanation, ControlError> {
-        let task = self.task(id)?;
+        let is_named = |task: &Task| {
+            task.name == id
+                || format!("{}.{}", task.service_name, task.slot) == id
+                || id.len() >= SHORT_ID_LENGTH
+                    && task.status.container_id.as_ref().is_some_and(|container| container.starts_with(id))
+        };
+        let newest = self.inner.store.view(|tables| {
+            tables
+                .tasks()
+                .iter()
+                .filter(|task| is_named(task))
+                .max_by_key(|task| task.meta.created)
+                .map(|task| task.id.clone())
+        });
+        let task = self.task(newest.as_ref().map_or(id, |id| id.as_str()))?;
         let mut asked = task.clone();
         if asked.slot != 0 {
             // Except in a global service, a placed task could have been assigned to another node, so explain it as if

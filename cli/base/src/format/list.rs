@@ -53,8 +53,8 @@ pub struct ListLayout<'a> {
     pub columns: &'a str,
     /// The field that `--quiet` shows.
     pub quiet: &'a str,
-    /// The fields whose columns can be truncated to fit the terminal.
-    pub may_cut: &'a [&'a str],
+    /// The fields whose default columns are left out if the terminal is too narrow, the least useful first.
+    pub may_drop: &'a [&'a str],
 }
 
 impl ListLayout<'_> {
@@ -102,13 +102,10 @@ impl ListLayout<'_> {
             // For a terminal, escape the text before the columns are measured.
             lines.push(if width.is_some() { escape::lines(&line) } else { line });
         }
-        let cut: Vec<usize> = columns
-            .split('\t')
-            .enumerate()
-            .filter(|(_, cell)| self.may_cut.iter().any(|field| cell.contains(&format!(".{field}"))))
-            .map(|(at, _)| at)
-            .collect();
-        Ok(table::align(&lines, width, &cut))
+        let column_of = |field: &&str| columns.split('\t').position(|cell| cell.contains(&format!("{{{{.{field}}}}}")));
+        let droppable: Vec<usize> =
+            self.may_drop.iter().filter(|_| table == self.columns).filter_map(column_of).collect();
+        Ok(table::align(&lines, width, &droppable))
     }
 
     /// Returns the row with the headings.
@@ -163,7 +160,7 @@ mod tests {
         headings: &[("ID", "CONTAINER ID"), ("Name", "NAMES"), ("Labels", "LABELS")],
         columns: "{{.ID}}\t{{.Name}}",
         quiet: "{{.ID}}",
-        may_cut: &[],
+        may_drop: &[],
     };
 
     fn rows() -> Vec<ListRow> {

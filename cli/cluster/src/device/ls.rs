@@ -22,7 +22,7 @@ const DEVICE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Device}}\t{{.Model}}\t{{.Memory}}\t{{.State}}\t{{.Holders}}",
     quiet: "{{.Device}}",
-    may_cut: &["Model", "Holders"],
+    may_drop: &["Model", "Memory"],
 };
 
 /// Lists devices.

@@ -30,7 +30,7 @@ pub async fn run(cx: &Context, kind: ClusterFileKind, args: LsArgs) -> CommandRe
             ClusterFileKind::Config => "{{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
         },
         quiet: "{{.ID}}",
-        may_cut: &[],
+        may_drop: &[],
     };
     let files: Vec<SecretOrConfig> =
         cx.client.get(kind.collection()).query_opt("filters", filters(&args.filters)?).answer().await?;

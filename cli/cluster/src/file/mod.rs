@@ -9,6 +9,7 @@ pub mod update;
 use hoist_cli_base::{Context, client::path_segment, failure::Failure, format};
 use hoist_docker::dto::file::SecretOrConfig;
 use hoist_toolbox::suggest;
+use hoist_toolbox::text_file::read_limited;
 
 /// Whether a command applies to secrets or to configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,13 +52,11 @@ async fn hint(cx: &Context, kind: ClusterFileKind, failure: Failure, name: &str)
     }
 }
 
-/// Reads a file, or standard input for `-`.
+/// Reads a file, or standard input for `-`. The daemon checks the exact limits, which are lower.
 fn content(file: &str) -> Result<Vec<u8>, Failure> {
-    use std::io::Read;
-    if file != "-" {
-        return Ok(fs_err::read(file)?);
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin().lock().read_to_end(&mut bytes)?;
-    Ok(bytes)
+    const MAX_CONTENT_BYTES: usize = 1 << 20;
+    Ok(match file {
+        "-" => read_limited(std::io::stdin().lock(), MAX_CONTENT_BYTES, "standard input")?,
+        _ => read_limited(fs_err::File::open(file)?, MAX_CONTENT_BYTES, file)?,
+    })
 }

@@ -31,7 +31,7 @@ const GPU_LIST: ListLayout<'_> = ListLayout {
     headings: GPU_HEADINGS,
     columns: "{{.Node}}\t{{.Device}}\t{{.Model}}\t{{.Utilisation}}\t{{.Memory}}\t{{.State}}\t{{.Holders}}",
     quiet: "{{.Device}}",
-    may_cut: &["Model", "Holders", "State"],
+    may_drop: &["Model", "Memory"],
 };
 
 /// Lists GPUs.

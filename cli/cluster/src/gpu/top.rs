@@ -16,7 +16,7 @@ const GPU_LOAD_LIST: ListLayout<'_> = ListLayout {
     headings: ls::GPU_HEADINGS,
     columns: "{{.Node}}\t{{.Device}}\t{{.Utilisation}}\t{{.Memory}}\t{{.Power}}\t{{.Temperature}}\t{{.Clock}}\t{{.State}}\t{{.Holders}}",
     quiet: "{{.Device}}",
-    may_cut: &["Holders", "State"],
+    may_drop: &["Clock", "Temperature", "Power"],
 };
 
 const GPU_PROCESS_LIST: ListLayout<'_> = ListLayout {
@@ -31,7 +31,7 @@ const GPU_PROCESS_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Node}}\t{{.Device}}\t{{.PID}}\t{{.User}}\t{{.Container}}\t{{.Memory}}\t{{.Command}}",
     quiet: "{{.PID}}",
-    may_cut: &["Container"],
+    may_drop: &["PID", "Command"],
 };
 
 /// The time between two updates of the table.

@@ -21,7 +21,7 @@ const MACHINE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Name}}\t{{.Role}}\t{{.Address}}\t{{.State}}\t{{.Context}}\t{{.Faults}}",
     quiet: "{{.Name}}",
-    may_cut: &["Faults"],
+    may_drop: &["Context", "Address"],
 };
 
 /// The columns if there are several labs.

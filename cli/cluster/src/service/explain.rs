@@ -7,17 +7,14 @@ use hoist_cli_base::{
     failure::Failure,
     format::{ApiObjectKind, inspect},
 };
-use hoist_docker::dto::task::Task;
 use hoist_proto::spec::{CandidateNode, TaskExplanation};
 use hoist_proto::unit;
-
-use super::{get, single_filter};
 
 /// Explains why a task runs on its node, or why it is pending.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: ExplainArgs) -> CommandResult {
-    let id = find(cx, &args.task).await?;
-    let asked = cx.client.get(format!("/hoist/v1/tasks/{}/explain", path_segment(&id))).read::<TaskExplanation>().await;
+    let asked =
+        cx.client.get(format!("/hoist/v1/tasks/{}/explain", path_segment(&args.task))).read::<TaskExplanation>().await;
     let found = match asked.map_err(Failure::from) {
         Err(failure) if failure.is_not_found() => return Err(hint(cx, failure, &args.task).await),
         other => other?,
@@ -36,19 +33,6 @@ async fn hint(cx: &Context, failure: Failure, name: &str) -> Failure {
         Ok(()) => Failure::new(format!("{name} is a job, not a task")).hint(format!("hoist job show {name}")),
         Err(_) => failure,
     }
-}
-
-/// Returns the ID of a task. `SERVICE.SLOT` selects the newest task of that slot; anything else already is an ID.
-async fn find(cx: &Context, name: &str) -> Result<String, Failure> {
-    let Some((service, slot)) = name.rsplit_once('.') else { return Ok(name.to_owned()) };
-    let Ok(slot) = slot.parse::<u32>() else { return Ok(name.to_owned()) };
-    let service = get(cx, service).await?;
-    let mut tasks: Vec<Task> =
-        cx.client.get("/tasks").query("filters", single_filter("service", &service.id)).answer().await?;
-    tasks.retain(|task| task.slot == slot);
-    tasks.sort_by(|a, b| a.created_at.cmp(&b.created_at));
-    let newest = tasks.pop().ok_or_else(|| Failure::new(format!("task {name} does not exist")))?;
-    Ok(newest.id)
 }
 
 fn text(found: &TaskExplanation) -> String {

@@ -21,7 +21,7 @@ const SERVICE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
     quiet: "{{.ID}}",
-    may_cut: &["Image", "Ports"],
+    may_drop: &["ID", "Mode", "Image"],
 };
 
 /// Lists services.

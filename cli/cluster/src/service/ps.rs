@@ -28,7 +28,7 @@ const TASK_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
     quiet: "{{.ID}}",
-    may_cut: &["Image"],
+    may_drop: &["ID", "Image", "DesiredState"],
 };
 
 /// Lists the tasks of services.

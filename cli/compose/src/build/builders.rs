@@ -26,7 +26,7 @@ const BUILDER_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Name}}{{if .Current}}*{{end}}\t{{.DriverEndpoint}}\t{{.Status}}\t{{.Buildkit}}\t{{.Platforms}}",
     quiet: "{{.Name}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 /// Checks that `--builder` names the daemon's builder.

@@ -75,7 +75,7 @@ const CACHE_USAGE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Reclaimable}}\t{{.Size}}",
     quiet: "{{.ID}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 /// Shows the disk usage of the build cache.

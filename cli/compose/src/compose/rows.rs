@@ -27,8 +27,12 @@ pub fn print_rows(
 ) -> CommandResult {
     let headings: Vec<(&str, &str)> = columns.iter().chain(others).map(|(heading, field)| (*field, *heading)).collect();
     let cells: Vec<String> = columns.iter().map(|(_, field)| format!("{{{{.{field}}}}}")).collect();
-    let list =
-        ListLayout { headings: &headings, columns: &cells.join("\t"), quiet: "", may_cut: &["Command", "Ports"] };
+    let list = ListLayout {
+        headings: &headings,
+        columns: &cells.join("\t"),
+        quiet: "",
+        may_drop: &["Command", "RunningFor", "Service", "Image"],
+    };
     list.print(context.printer, format, false, false, rows)?;
     Ok(Exit::OK)
 }

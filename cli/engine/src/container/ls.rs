@@ -33,7 +33,7 @@ const CONTAINER_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Names}}",
     quiet: "{{.ID}}",
-    may_cut: &["Image", "Command", "Ports", "Mounts", "Labels", "Networks"],
+    may_drop: &["Command", "RunningFor", "ID", "Image"],
 };
 
 /// Lists containers.

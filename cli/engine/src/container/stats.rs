@@ -34,7 +34,7 @@ const STATS_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Name}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.NetIO}}\t{{.BlockIO}}\t{{.PIDs}}",
     quiet: "{{.ID}}",
-    may_cut: &["Name"],
+    may_drop: &["ID", "BlockIO", "PIDs", "NetIO", "MemPerc"],
 };
 
 /// The columns if a container has devices with measurements.

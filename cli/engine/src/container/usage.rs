@@ -88,7 +88,7 @@ mod tests {
             "pids_stats": {"current": 3}
         }))
         .unwrap();
-        let list = hoist_cli_base::format::ListLayout { headings: &[], columns: "", quiet: "", may_cut: &[] };
+        let list = hoist_cli_base::format::ListLayout { headings: &[], columns: "", quiet: "", may_drop: &[] };
         let format = "{{.Name}} {{.CPUPerc}} {{.MemUsage}} {{.MemPerc}} {{.NetIO}} {{.BlockIO}} {{.PIDs}}";
         assert_eq!(
             list.render(Some(format), false, None, vec![row("web", &stats, str::to_owned)]).unwrap(),

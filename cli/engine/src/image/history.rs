@@ -25,7 +25,7 @@ const HISTORY_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.CreatedSince}}\t{{.CreatedBy}}\t{{.Size}}\t{{.Comment}}",
     quiet: "{{.ID}}",
-    may_cut: &["CreatedBy", "Comment"],
+    may_drop: &["Comment", "CreatedSince", "ID"],
 };
 
 /// Shows the steps that created an image.

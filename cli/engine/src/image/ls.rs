@@ -28,7 +28,7 @@ const IMAGE_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Repository}}\t{{.Tag}}\t{{.ID}}\t{{.CreatedSince}}\t{{.Size}}",
     quiet: "{{.ID}}",
-    may_cut: &["Digest"],
+    may_drop: &["CreatedSince", "ID"],
 };
 
 /// Lists images.

@@ -19,7 +19,7 @@ const IMAGE_TREE_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Image}}\t{{.ID}}\t{{.Usage}}\t{{.Content}}\t{{.Extra}}",
     quiet: "{{.ID}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 /// Prints the images with their local platforms below; `U` marks those that containers use.

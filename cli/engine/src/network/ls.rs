@@ -24,7 +24,7 @@ const NETWORK_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.Scope}}",
     quiet: "{{.ID}}",
-    may_cut: &["Labels"],
+    may_drop: &["ID"],
 };
 
 /// Lists networks.

@@ -21,7 +21,7 @@ const SEARCH_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Name}}\t{{.Description}}\t{{.StarCount}}\t{{.IsOfficial}}",
     quiet: "{{.Name}}",
-    may_cut: &["Description"],
+    may_drop: &["IsOfficial", "StarCount"],
 };
 
 /// Searches Docker Hub.

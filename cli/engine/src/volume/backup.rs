@@ -22,13 +22,13 @@ const TARGET_LIST: ListLayout<'_> = ListLayout {
     headings: &[("Name", "NAME"), ("Address", "ADDRESS")],
     columns: "{{.Name}}\t{{.Address}}",
     quiet: "{{.Name}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 const BACKUP_LIST: ListLayout<'_> = ListLayout {
     headings: &[("ID", "ID"), ("Volume", "VOLUME"), ("Time", "TIME"), ("Target", "TARGET"), ("Content", "CONTENT")],
     columns: "{{.ID}}\t{{.Volume}}\t{{.Time}}\t{{.Target}}\t{{.Content}}",
     quiet: "{{.ID}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 fn target_path(name: &str) -> String {

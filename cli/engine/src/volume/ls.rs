@@ -25,7 +25,7 @@ const VOLUME_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Driver}}\t{{.Name}}",
     quiet: "{{.Name}}",
-    may_cut: &["Mountpoint", "Labels"],
+    may_drop: &[],
 };
 
 const VOLUME_TABLE_ALL_NODES: ListLayout<'_> =

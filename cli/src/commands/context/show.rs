@@ -22,7 +22,7 @@ const CONTEXT_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Name}}{{if .Current}} *{{end}}\t{{.Description}}\t{{.DockerEndpoint}}\t{{.Error}}",
     quiet: "{{.Name}}",
-    may_cut: &["Description"],
+    may_drop: &["Description"],
 };
 
 /// Returns the daemon that the default context refers to.

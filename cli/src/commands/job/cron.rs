@@ -35,7 +35,7 @@ const CRON_JOB_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Name}}\t{{.Schedule}}\t{{.Zone}}\t{{.User}}\t{{.State}}\t{{.Comes}}\t{{.LastJob}}\t{{.Missed}}\t{{.Problem}}",
     quiet: "{{.Name}}",
-    may_cut: &["Problem"],
+    may_drop: &["Zone", "Missed", "LastJob", "User"],
 };
 
 fn path(name: &str) -> String {

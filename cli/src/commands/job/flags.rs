@@ -36,7 +36,7 @@ pub struct ResolvedJobFlags {
 /// Returns an error if a script or service cannot be read, or if a flag sets something that the queue controls.
 pub async fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags, Failure> {
     let resolved = if let Some(path) = typed.job.script.clone() {
-        let script = script::read(&path.display().to_string(), fs_err::read(&path)?, &[])?;
+        let script = script::read(&path.display().to_string(), script::load(fs_err::File::open(&path)?)?, &[])?;
         let arguments = std::mem::take(&mut typed.words);
         resolve_script(cx, script, typed, arguments, false).await?
     } else if let Some(service) = typed.job.service.clone() {

@@ -42,7 +42,7 @@ const JOB_TABLE: ListLayout<'_> = ListLayout {
     headings: JOB_HEADINGS,
     columns: "{{.Job}}\t{{.Name}}\t{{.User}}\t{{.State}}\t{{.Priority}}\t{{.Tasks}}\t{{.Wants}}\t{{.Time}}\t{{.Nodes}}\t{{.Reason}}",
     quiet: "{{.Job}}",
-    may_cut: &["Reason", "Name", "Wants", "Nodes"],
+    may_drop: &["Tasks", "Priority", "Wants", "Nodes", "Time", "User"],
 };
 
 /// Lists jobs.

@@ -18,7 +18,7 @@ const QUEUE_TABLE: ListLayout<'_> = ListLayout {
     headings: JOB_HEADINGS,
     columns: "{{.Job}}\t{{.Name}}\t{{.User}}\t{{.Priority}}\t{{.Tasks}}\t{{.Wants}}\t{{.Waits}}\t{{.Starts}}\t{{.Reason}}",
     quiet: "{{.Job}}",
-    may_cut: &["Reason", "Name", "Wants"],
+    may_drop: &["Tasks", "Priority", "Wants", "Waits", "Starts", "User"],
 };
 
 /// Shows the pending jobs, or shows or replaces the rules.

@@ -31,6 +31,14 @@ pub struct JobScript {
 /// The maximum size of a script in bytes, as in Slurm.
 const MAX_SCRIPT_BYTES: usize = 4 << 20;
 
+/// Returns the bytes of a script.
+///
+/// # Errors
+/// Fails if it is too large.
+pub fn load(input: impl std::io::Read) -> std::io::Result<Vec<u8>> {
+    hoist_toolbox::text_file::read_limited(input, MAX_SCRIPT_BYTES, "the script")
+}
+
 /// Parses a script. `typed` contains options of `sbatch` that take precedence over the script's.
 ///
 /// # Errors

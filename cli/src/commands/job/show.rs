@@ -22,7 +22,7 @@ use crate::{
 };
 
 const JOB_SHOW_TABLE: ListLayout<'_> =
-    ListLayout { headings: JOB_HEADINGS, columns: "{{.Job}}", quiet: "{{.Job}}", may_cut: &[] };
+    ListLayout { headings: JOB_HEADINGS, columns: "{{.Job}}", quiet: "{{.Job}}", may_drop: &[] };
 
 /// Shows jobs, as human-readable text or in the given format.
 pub async fn run(cx: &Context, args: JobShowArgs) -> CommandResult {

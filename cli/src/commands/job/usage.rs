@@ -118,7 +118,7 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
         ],
         columns: &columns,
         quiet: "{{.Account}}",
-        may_cut: &[],
+        may_drop: &[],
     };
     let rows = sums
         .into_iter()

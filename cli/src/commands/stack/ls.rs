@@ -15,7 +15,7 @@ const STACK_TABLE: ListLayout<'_> = ListLayout {
     headings: &[("Name", "NAME"), ("Services", "SERVICES"), ("Orchestrator", "ORCHESTRATOR")],
     columns: "{{.Name}}\t{{.Services}}",
     quiet: "{{.Name}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 /// Lists stacks.

@@ -24,7 +24,7 @@ const DISK_USAGE_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}\t{{.Reclaimable}}",
     quiet: "{{.Type}}",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 /// Shows the disk usage.

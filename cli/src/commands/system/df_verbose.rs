@@ -25,7 +25,7 @@ const IMAGE_USAGE_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.Repository}}\t{{.Tag}}\t{{.ID}}\t{{.CreatedSince}}\t{{.Size}}\t{{.SharedSize}}\t{{.UniqueSize}}\t{{.Containers}}",
     quiet: "",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 const CONTAINER_USAGE_TABLE: ListLayout<'_> = ListLayout {
@@ -41,14 +41,14 @@ const CONTAINER_USAGE_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.LocalVolumes}}\t{{.Size}}\t{{.RunningFor}}\t{{.Status}}\t{{.Names}}",
     quiet: "",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 const VOLUME_USAGE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[("Name", "VOLUME NAME"), ("Links", "LINKS"), ("Size", "SIZE")],
     columns: "{{.Name}}\t{{.Links}}\t{{.Size}}",
     quiet: "",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 const BUILD_CACHE_TABLE: ListLayout<'_> = ListLayout {
@@ -63,7 +63,7 @@ const BUILD_CACHE_TABLE: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}}\t{{.CacheType}}\t{{.Size}}\t{{.CreatedSince}}\t{{.LastUsedSince}}\t{{.UsageCount}}\t{{.Shared}}",
     quiet: "",
-    may_cut: &[],
+    may_drop: &[],
 };
 
 fn result(entry: &BuildCache) -> ListRow {
@@ -120,7 +120,7 @@ pub fn render_with_format(usage: &DiskUsage, format: &str) -> Result<String, Fai
         .list("Containers", containers)
         .list("Volumes", volumes)
         .list("BuildCache", results);
-    let list = ListLayout { headings: &[], columns: "{{json .}}", quiet: "", may_cut: &[] };
+    let list = ListLayout { headings: &[], columns: "{{json .}}", quiet: "", may_drop: &[] };
     list.render(Some(format), false, None, vec![all])
 }
 

@@ -21,7 +21,7 @@ const TEXT_BYTES_PER_VALUE: usize = 64;
 /// The maximum depth of lists and mappings.
 const MAX_NESTING_DEPTH: usize = 64;
 /// The maximum size of a file in bytes.
-const MAX_FILE_BYTES: usize = 8 << 20;
+pub(super) const MAX_FILE_BYTES: usize = 8 << 20;
 
 /// An error in a file's YAML.
 pub(super) struct SyntaxError {

@@ -47,12 +47,8 @@ pub async fn sbatch(cx: &Context, words: Vec<String>) -> CommandResult {
             return Err(Failure::usage(format!("--wrap cannot be combined with the script {script:?}")));
         }
         (Some(command), None) => ("wrap".to_owned(), format!("#!/bin/sh\n{command}\n").into_bytes(), Vec::new()),
-        (None, Some((path, arguments))) => (path.clone(), fs_err::read(path)?, arguments.to_vec()),
-        (None, None) => {
-            let mut text = Vec::new();
-            std::io::Read::read_to_end(&mut std::io::stdin().lock(), &mut text)?;
-            ("sbatch".to_owned(), text, Vec::new())
-        }
+        (None, Some((path, arguments))) => (path.clone(), script::load(fs_err::File::open(path)?)?, arguments.to_vec()),
+        (None, None) => ("sbatch".to_owned(), script::load(std::io::stdin().lock())?, Vec::new()),
     };
     let mut script = script::read(&name, text, options)?;
     // Only `#HOIST --tasks` alone means that every task runs the script.

@@ -87,7 +87,7 @@ pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Comman
         };
         // Coloured after padding, as the width must not include the colour codes.
         let word = format!("{word:<8}");
-        let word = if printer.colour_out() { format!("\x1b[{colour}m{word}\x1b[0m") } else { word };
+        let word = if printer.colour_out() { printer.paint(&word, colour) } else { word };
         printer.line(format!("{word} {:<11} {}", finding.part, finding.told))?;
         if let Some(remedy) = &finding.remedy {
             printer.line(format!("{:<20} to fix it: {remedy}", ""))?;

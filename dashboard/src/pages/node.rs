@@ -1,0 +1,125 @@
+//! `/nodes/{id}`: one node with its load, disk, GPUs and containers; drains it, and takes it back.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::{
+    Extension,
+    extract::{Path, State as With},
+    http::Method,
+};
+use hoist_api::{dto, error::ApiError};
+use hoist_proto::spec::{Availability, Node, NodeState};
+
+use super::gpus;
+use crate::{
+    app::DashboardApp,
+    data::{
+        containers::{self, CONTAINER_COLUMNS, ContainerRow},
+        usage_charts,
+    },
+    frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
+    session::BrowserSession,
+    table::{DataTable, StatusTone},
+    text::bytes,
+    work::OperationLabels,
+};
+
+#[derive(Template)]
+#[template(path = "node.html")]
+struct NodePage<'a> {
+    name: &'a str,
+    path: String,
+    tone: StatusTone,
+    state: &'static str,
+    about: String,
+    is_in_cluster: bool,
+    is_active: bool,
+    /// The tasks that a drain would stop without a successor, each with the reason.
+    stuck: Vec<String>,
+    charts: Vec<String>,
+    gpus: String,
+    containers: String,
+}
+
+pub fn state(node: &Node) -> (StatusTone, &'static str) {
+    match (node.status.state, node.spec.availability) {
+        (NodeState::Ready, Availability::Active) => (StatusTone::Good, "ready"),
+        (NodeState::Ready, Availability::Drain) => (StatusTone::Idle, "drained"),
+        (NodeState::Ready, Availability::Pause) => (StatusTone::Idle, "paused"),
+        (NodeState::Unknown, _) => (StatusTone::Busy, "unknown"),
+        (NodeState::Down | NodeState::Disconnected, _) => (StatusTone::Bad, "down"),
+    }
+}
+
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(id): Path<String>,
+    wish: PageQuery,
+) -> PageResult {
+    let control = app.state.control()?;
+    let (node, is_in_cluster) = (control.node(&id)?, app.state.member.is_active());
+    let (name, machine) = (node.display_name(), &node.description);
+    let ((mut all, _), devices) =
+        tokio::join!(containers::with_plain_ones_elsewhere(&app), gpus::devices(&app, &session));
+    all.retain(|one| !one.is_past && (one.node == name || !is_in_cluster));
+    let mut devices = devices.map(|listed| listed.devices).unwrap_or_default();
+    devices.retain(|device| device.is_gpu() && (device.node == name || !is_in_cluster));
+    let mut about = format!("{} · Hoist {}", if node.manager { "manager" } else { "worker" }, machine.engine_version);
+    if let Some((free, total)) = app.samples.machine(name, |history| history.disk) {
+        about.push_str(&format!(" · {} of {} disk free", bytes(free), bytes(total)));
+    }
+    let tasks = control.active_tasks(node.id.as_str())?.into_iter();
+    let (tone, state) = state(&node);
+    let body = render(&NodePage {
+        name,
+        path: format!("/nodes/{}", node.id),
+        tone,
+        state,
+        about,
+        is_in_cluster,
+        is_active: node.spec.availability == Availability::Active,
+        stuck: tasks.filter_map(|task| Some(format!("{} cannot move: {}.", task.name, task.cannot_move?))).collect(),
+        charts: usage_charts::of_machine(&app, name, machine.nano_cpus as f32 / 1e9, machine.memory),
+        gpus: if devices.is_empty() { String::new() } else { gpus::table(devices.iter()).plain() },
+        containers: DataTable {
+            noun: "container",
+            columns: CONTAINER_COLUMNS,
+            rows: all.iter().map(ContainerRow::row).collect(),
+            empty: "This node has no containers.",
+        }
+        .show(&wish),
+    });
+    app.page(&session, &PageContent { title: name.to_owned(), menu: "/nodes", body, ..PageContent::default() })
+}
+
+/// `POST /nodes/{id}/{availability}`
+pub async fn change(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path((id, availability)): Path<(String, String)>,
+) -> PageResult {
+    let done = match availability.as_str() {
+        "drain" => "is being drained",
+        "active" => "takes tasks again",
+        _ => return Err(ApiError::not_found(format!("unknown action {availability:?}")).into()),
+    };
+    let node = app.state.control()?.node(&id)?;
+    let (name, path) = (node.display_name(), format!("/nodes/{}", node.id));
+    let words = OperationLabels {
+        doing: format!("Changing node {name}"),
+        done: format!("Node {name} {done}"),
+        to_do: format!("change node {name}"),
+    };
+    let (here, peer, address) = (app.clone(), session.peer.clone(), path.clone());
+    let work = async move {
+        let dto::node::Node { spec, version, .. } = here.api.get(peer.clone(), &address).await?;
+        let (spec, address) =
+            (dto::node::NodeSpec { availability, ..spec }, format!("{address}/update?version={}", version.index));
+        here.api.call(peer, Method::POST, &address, Some(&serde_json::json!(spec))).await.map(drop)
+    };
+    app.change(&session, words, work).await;
+    redirect_to(&path)
+}

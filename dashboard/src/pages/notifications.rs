@@ -1,0 +1,71 @@
+//! `/notifications`: where messages about problems go, and whether they arrive.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension,
+    extract::{Path, State as With},
+    http::Method,
+};
+
+use super::machines::page;
+use crate::{
+    api::url_encode,
+    app::DashboardApp,
+    frame::{PageResult, redirect_to},
+    list_query::PageQuery,
+    session::BrowserSession,
+    table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
+    work::OperationLabels,
+};
+
+const CHANNEL_COLUMNS: &[TableColumn] =
+    &[column("State", "short"), column("Channel", ""), column("Host", "wide"), column("Topics", "wide")];
+
+pub async fn list(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    query: PageQuery,
+) -> PageResult {
+    let rows = app.state.control()?.channels().into_iter().map(|channel| {
+        let state = match (&channel.error, channel.undelivered) {
+            (Some(_), _) => TableCell::state(StatusTone::Bad, "failing"),
+            (None, 0) => TableCell::state(StatusTone::Good, "ready"),
+            (None, waiting) => TableCell::state(StatusTone::Busy, format!("{waiting} waiting")),
+        };
+        // An error may quote the address, which is a secret.
+        let why = channel.error.filter(|_| session.may_act()).unwrap_or_default();
+        let topics: Vec<String> =
+            channel.topics.iter().filter_map(|topic| serde_json::json!(topic).as_str().map(str::to_owned)).collect();
+        let path = format!("/notifications/{}", url_encode(&channel.name));
+        TableRow {
+            cells: vec![
+                state,
+                TableCell::from(channel.name.as_str()).below(why),
+                channel.host.into(),
+                topics.join(", ").into(),
+            ],
+            buttons: vec![ActionButton { text: "Test", to: channel.name, path }],
+        }
+    });
+    let empty = "Nobody is told about problems. \"hoist notify add\" adds a webhook or a mail address.";
+    let table = DataTable { noun: "channel", columns: CHANNEL_COLUMNS, rows: rows.collect(), empty }.show(&query);
+    page(&app, &session, "Notifications", "/notifications", "", table)
+}
+
+/// `POST /notifications/{name}`
+pub async fn test(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(name): Path<String>,
+) -> PageResult {
+    let words = OperationLabels {
+        doing: format!("Testing {name}"),
+        done: format!("Sent a test message to {name}"),
+        to_do: format!("test {name}"),
+    };
+    let (here, peer, path) =
+        (app.clone(), session.peer.clone(), format!("/hoist/v1/notifications/{}/test", url_encode(&name)));
+    app.change(&session, words, async move { here.api.call(peer, Method::POST, &path, None).await.map(drop) }).await;
+    redirect_to("/notifications")
+}
