@@ -157,6 +157,9 @@ impl<T: Copy> SampleHistory<T> {
                 points[place] = before.filter(|_| has_later);
             }
         }
+        if let Some(Some(last)) = points.last_mut() {
+            *last = value(&self.now);
+        }
         points
     }
 }

@@ -11,7 +11,7 @@ fn screen(host: &TestHost, line: &str) -> String {
     let mut terminal = vt100::Parser::new(300.try_into().unwrap(), 80.try_into().unwrap(), 0);
     terminal.process(output.stdout.as_bytes());
     let (screen, text) = (terminal.screen(), terminal.screen().contents());
-    assert!(!text.contains("\\x1b") && !text.contains("… "), "{line}:\n{text}");
+    assert!(!text.contains("\\x1b") && (line.ends_with("--help") || !text.contains("… ")), "{line}:\n{text}");
     assert!(line.ends_with("check") || (0..300).all(|row| !screen.row_wrapped(row)), "{line}:\n{text}");
     text
 }

@@ -78,7 +78,7 @@ pub struct AddUserArgs {
 /// The role of a dashboard user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DashboardRole {
-    /// View everything except the values of environment variables
+    /// View everything except files, commands, and the values of variables and labels
     Look,
     /// View and change everything, like root on the command line
     Act,

@@ -503,16 +503,11 @@ pub struct ListFormat {
 /// How progress is shown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum ProgressMode {
-    /// tty on a terminal, plain elsewhere
     #[default]
     Auto,
-    /// Live lines, redrawn in place
     Tty,
-    /// One line per change
     Plain,
-    /// One JSON object per change
     Json,
-    /// No progress
     Quiet,
 }
 

@@ -40,6 +40,10 @@ pub fn print_candidates(
         }
     };
     lines.retain(|(name, _)| name.starts_with(':') || name.starts_with(&place.typed));
+    // A word that begins no container's name is a path on this machine.
+    if lines.is_empty() && place.wanted == CompletionTarget::Names(names::CandidateKind::ContainerPaths) {
+        lines.push((":files".to_owned(), String::new()));
+    }
     let text: String = lines
         .iter()
         .map(|(name, what)| match what.as_str() {

@@ -2,6 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
+use hoist_cli_base::escape::one_line;
 use hoist_docker::dto::container::ContainerListEntry;
 use hoist_docker::dto::file::SecretOrConfig;
 use hoist_docker::dto::image::ImageListEntry;
@@ -9,6 +10,7 @@ use hoist_docker::dto::network::Network;
 use hoist_docker::dto::node::Node;
 use hoist_docker::dto::service::Service;
 use hoist_docker::dto::volume::{Volume, VolumeList};
+use hoist_proto::spec::Job;
 use serde::de::DeserializeOwned;
 
 use super::here;
@@ -33,6 +35,9 @@ pub enum CandidateKind {
     Secrets,
     Configs,
     Contexts,
+    Jobs,
+    /// `CONTAINER:` for `cp`, which also takes paths.
+    ContainerPaths,
     /// All objects that `inspect` can show.
     Objects,
 }
@@ -55,6 +60,8 @@ impl CandidateKind {
             ("VOLUME", _) => Self::Volumes,
             ("SERVICE", _) if matches!(first, "compose" | "up" | "down" | "watch") => Self::ComposeServices,
             ("SERVICE", _) => Self::Services,
+            ("JOB", _) => Self::Jobs,
+            ("SRC" | "DEST", _) if commands == ["cp"] || commands == ["container", "cp"] => Self::ContainerPaths,
             ("STACK", _) => Self::Stacks,
             ("NODE" | "self|NODE", _) => Self::Nodes,
             ("SECRET", _) => Self::Secrets,
@@ -89,6 +96,16 @@ async fn ask(kind: CandidateKind, client: &Client) -> NameCandidates {
             containers(client, |state| matches!(state, "running" | "paused" | "restarting")).await
         }
         CandidateKind::Stopped => containers(client, |state| matches!(state, "created" | "exited" | "dead")).await,
+        CandidateKind::ContainerPaths => {
+            containers(client, |_| true).await.into_iter().map(|(name, about)| (name + ":", about)).collect()
+        }
+        CandidateKind::Jobs => {
+            let jobs: Vec<Job> = client.get("/hoist/v1/jobs").read().await.unwrap_or_default();
+            let mut numbers: NameCandidates =
+                jobs.iter().map(|job| (job.number.to_string(), one_line(&job.spec.name))).collect();
+            numbers.dedup();
+            numbers
+        }
         CandidateKind::Images => images(client).await,
         CandidateKind::Networks => named(client, "/networks", |one: Network| (one.name, one.driver)).await,
         CandidateKind::Volumes => volumes(client).await.map(|one| (one.name, one.driver)).collect(),

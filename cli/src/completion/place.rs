@@ -123,6 +123,11 @@ impl CompletionPosition {
             ("FILE" | "PATH" | "SRC_PATH" | "COMMAND", _) | (_, ValueHint::FilePath | ValueHint::AnyPath) => {
                 CompletionTarget::Files
             }
+            ("POLICY", _) if arg.get_long() == Some("restart") => CompletionTarget::Given(
+                ["no", "always", "unless-stopped", "on-failure"]
+                    .map(|policy| (policy.to_owned(), String::new()))
+                    .into(),
+            ),
             ("DIR", _) | (_, ValueHint::DirPath) => CompletionTarget::Dirs,
             _ => CandidateKind::of(name, arg.get_id().as_str(), &self.commands)
                 .map_or(CompletionTarget::Nothing, CompletionTarget::Names),
@@ -198,12 +203,15 @@ mod tests {
         assert!(given("run --n").contains(&"--network".to_owned()));
         assert!(given("completion ").contains(&"fish".to_owned()));
         assert_eq!(given("run --pull "), ["always", "missing", "never"]);
+        assert!(given("run --restart ").contains(&"unless-stopped".to_owned()));
         let equals = place("run --pull=al");
         assert_eq!((equals.before.as_str(), equals.typed.as_str()), ("--pull=", "al"));
         for (line, wanted) in [
             ("rm ", CompletionTarget::Names(CandidateKind::Containers)),
             ("rm -f web ", CompletionTarget::Names(CandidateKind::Containers)),
             ("exec -it ", CompletionTarget::Names(CandidateKind::Running)),
+            ("job cancel ", CompletionTarget::Names(CandidateKind::Jobs)),
+            ("cp ", CompletionTarget::Names(CandidateKind::ContainerPaths)),
             ("start ", CompletionTarget::Names(CandidateKind::Stopped)),
             ("run -it --rm ", CompletionTarget::Names(CandidateKind::Images)),
             ("run --network ", CompletionTarget::Names(CandidateKind::Networks)),

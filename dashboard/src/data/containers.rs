@@ -167,6 +167,13 @@ pub async fn all(app: &DashboardApp) -> Vec<ContainerRow> {
             ..remote_task_row(task, &names, now)
         }));
     }
+    let failing = super::services::failing(&tasks, now);
+    for one in all
+        .iter_mut()
+        .filter(|one| one.tone == StatusTone::Busy && !one.is_up && failing.contains(one.service.as_str()))
+    {
+        (one.tone, one.state) = (StatusTone::Bad, "failing".into());
+    }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }

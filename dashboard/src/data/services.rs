@@ -1,5 +1,6 @@
 //! Services of the cluster, which on a single machine are those of compose projects.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use hoist_api::service_status;
@@ -52,6 +53,16 @@ pub fn recent_failures(tasks: &[Arc<Task>], now: Timestamp) -> Vec<&Arc<Task>> {
             && now.duration_since(task.status.at) < RECENT_FAILURE_WINDOW
     };
     tasks.iter().filter(lately).collect()
+}
+
+/// Returns the ids of the services whose tasks fail again and again.
+pub fn failing(tasks: &[Arc<Task>], now: Timestamp) -> HashSet<&str> {
+    let mut seen = HashSet::new();
+    recent_failures(tasks, now)
+        .into_iter()
+        .map(|task| task.service.as_str())
+        .filter(|service| !seen.insert(*service))
+        .collect()
 }
 
 /// Returns a short state and the reason if the service's update has failed.

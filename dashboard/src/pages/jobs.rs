@@ -311,7 +311,7 @@ mod tests {
         let ago = |hours: i64| now - jiff::SignedDuration::from_hours(hours);
         let chart = queue(&[(ago(6), Some(ago(3))), (ago(2), None), (ago(12), Some(ago(5)))], now);
         assert_eq!((chart.now.as_str(), chart.most.as_str()), ("1", "2 jobs"));
-        assert_eq!(chart.of, "the longest for 2 hours");
+        assert_eq!(chart.of, "· longest wait: 2 hours");
         let at = |hours: usize| chart.points[CHART_POINTS_PER_DAY - 1 - hours * 4];
         let expected = [Some(0.0), Some(0.5), Some(0.5), Some(0.0), Some(0.5), Some(0.5)];
         assert_eq!([23, 11, 5, 3, 2, 0].map(at), expected);

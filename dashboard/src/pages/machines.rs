@@ -201,7 +201,9 @@ pub async fn nodes(
             buttons: Vec::new(),
         }
     };
-    let rows = control.nodes().iter().map(row).collect();
+    let mut nodes = control.nodes();
+    nodes.sort_by(|a, b| a.display_name().cmp(b.display_name()));
+    let rows = nodes.iter().map(row).collect();
     let table = DataTable {
         noun: "node",
         columns: NODE_COLUMNS,

@@ -6,10 +6,12 @@ use std::{
 };
 
 use axum::{Extension, extract::State as With};
+use hoist_proto::spec::{Service, Task};
 
 use super::containers::FilteredListPage;
 use crate::{
     app::DashboardApp,
+    data::services,
     frame::{PageContent, PageResult, render},
     list_query::PageQuery,
     session::BrowserSession,
@@ -34,12 +36,19 @@ pub async fn show(
     let projects = app.state.control()?.projects();
     let known: BTreeSet<&str> = projects.iter().map(|project| project.name.as_str()).collect();
     let name = |name: &str| TableCell::link(name, format!("/projects/{name}"));
+    let is_failing = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
+        services::state(service, tasks, app.state.now()).0 == StatusTone::Bad
+    };
+    let failing = services::all(&app).into_iter().filter(is_failing);
+    let failing: BTreeSet<String> =
+        failing.filter_map(|(service, _)| Some(service.spec.compose.as_ref()?.project.clone())).collect();
     let mut rows = Vec::new();
     for project in &projects {
         let number = |state: &str| project.states.get(state).copied().unwrap_or(0);
         let all: u32 = project.states.values().sum();
         let (tone, state) = match (number("unhealthy"), number("running")) {
             (1.., _) => (StatusTone::Bad, "unhealthy"),
+            _ if failing.contains(&project.name) => (StatusTone::Bad, "failing"),
             (_, 0) => (StatusTone::Idle, "stopped"),
             (_, running) if running == all => (StatusTone::Good, "running"),
             _ => (StatusTone::Warn, "partly running"),

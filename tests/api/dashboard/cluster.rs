@@ -70,7 +70,7 @@ fn a_crashing_service_is_diagnosed_fixed_and_rolled_back_and_its_node_drained() 
     }
     open("/projects/shop/history");
     browser.click("Roll back");
-    assert!(until(|| host.hoist(&["compose", "exec", "-T", "api", "printenv", "DB"]).stdout == "first\n"));
+    assert!(until(|| host.hoist(&["compose", "exec", "-T", "api", "sh", "-c", "echo $DB"]).stdout == "first\n"));
 
     for (path, text) in
         [("/containers", "by-hand"), ("/images", "only-there"), ("/volumes", "shop_data"), ("/events", "by-hand")]

@@ -163,7 +163,7 @@ pub struct RunArgs {
     /// Publish a port.
     #[arg(short, long)]
     pub publish: Vec<String>,
-    /// When to pull the image.
+    /// When to pull the image; policy follows the service's pull_policy, and build builds it if it can be built.
     #[arg(long, value_enum, default_value = "policy")]
     pub pull: PullChoice,
     /// Print only the container's output.

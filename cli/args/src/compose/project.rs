@@ -51,7 +51,7 @@ pub struct ProjectArgs {
     /// Include networks, volumes and other resources that no service uses.
     #[arg(long, global = true)]
     pub all_resources: bool,
-    /// When to use colours and other control characters.
+    /// When to use colours and other control characters; auto means on a terminal.
     #[arg(long, value_enum, value_name = "WHEN", env = "COMPOSE_ANSI", hide_env = true, global = true)]
     pub ansi: Option<AnsiMode>,
     /// Name containers and images with underscores (`app_web_1`), as Compose V1 did.
@@ -74,7 +74,7 @@ pub struct ProjectArgs {
         global = true
     )]
     pub parallel: Option<ParallelLimit>,
-    /// How to show progress.
+    /// How to show progress; auto means tty (live lines) on a terminal, and plain elsewhere.
     #[arg(long, value_enum, value_name = "TYPE", global = true)]
     pub progress: Option<ProgressMode>,
     /// Show which files are read, and the reason for each step.
@@ -88,7 +88,6 @@ pub struct ProjectArgs {
 /// When to use colours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum AnsiMode {
-    /// Only on a terminal
     Auto,
     Always,
     Never,

@@ -89,7 +89,7 @@ pub struct ContainerCreationArgs {
     /// Keep existing containers even if their configuration or image has changed.
     #[arg(long)]
     pub no_recreate: bool,
-    /// When to pull images.
+    /// When to pull images; policy follows each service's pull_policy, and build builds those that can be built.
     #[arg(long, value_enum, default_value = "policy")]
     pub pull: PullChoice,
     /// Suppress the pull output.
@@ -111,13 +111,11 @@ pub struct ContainerCreationArgs {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum PullChoice {
-    /// The `pull_policy` of each service
     #[default]
     Policy,
     Always,
     Missing,
     Never,
-    /// Build images that can be built, and pull the others if they are missing
     Build,
 }
 
