@@ -20,7 +20,7 @@ def busy_seconds() -> float:
 
 
 class ReleaseGroups(GroupBase):
-    def compose(self, engine: Any, *arguments: str, env: dict[str, str] | None = None) -> str:
+    def run_compose(self, engine: Any, *arguments: str, env: dict[str, str] | None = None) -> str:
         argv = [*engine.argv, "compose"] if engine.name == "hoist" else peers.compose()
         return self.sh(*argv, *arguments, env=env or engine.env)
 
@@ -34,13 +34,13 @@ class ReleaseGroups(GroupBase):
         for engine in self.both():
             server = {"image": "busybox", "init": True, "command": "httpd -f -v -h /etc", "deploy": {"replicas": 20}}
             path = self.write("probes/compose.yaml", json.dumps({"services": {"web": {**server, **checks[engine.name]}}}))
-            self.compose(engine, "-f", path, "up", "-d")
+            self.run_compose(engine, "-f", path, "up", "-d")
             time.sleep(3)
-            before, busy = self.compose(engine, "-f", path, "logs").count("response:200"), busy_seconds()
+            before, busy = self.run_compose(engine, "-f", path, "logs").count("response:200"), busy_seconds()
             time.sleep(15)
-            answered = self.compose(engine, "-f", path, "logs").count("response:200") - before
+            answered = self.run_compose(engine, "-f", path, "logs").count("response:200") - before
             self.table.add("processor time of the machine for one HTTP check", engine.name, (busy_seconds() - busy) * 1000 / answered)
-            self.compose(engine, "-f", path, "down")
+            self.run_compose(engine, "-f", path, "down")
 
     def resend(self) -> None:
         """An unchanged `up` over SSH, of a project that mounts 200 files of 10 kB."""
@@ -65,11 +65,11 @@ class ReleaseGroups(GroupBase):
         for number in range(6):
             for engine in self.both():
                 begin = time.perf_counter()
-                self.compose(engine, "-f", path, "up", "-d", env=environments[engine.name])
+                self.run_compose(engine, "-f", path, "up", "-d", env=environments[engine.name])
                 if number:
                     self.table.add("unchanged up over SSH", engine.name, (time.perf_counter() - begin) * 1000)
         for engine in self.both():
-            self.compose(engine, "-f", path, "down")
+            self.run_compose(engine, "-f", path, "down")
 
     def autoscale(self) -> None:
         hoist = self.engines[0]

@@ -8,6 +8,8 @@ import os, socket, subprocess, time
 from compare_base import GroupBase, seconds_until
 
 ARRAY_SIZE = 1000
+# Slurm needs many minutes for the array on two cores, so only the jobs of this time are counted.
+MAX_ARRAY_SECONDS = 120
 
 
 class SlurmGroup(GroupBase):
@@ -61,5 +63,7 @@ PartitionName=all Nodes=ALL Default=YES
             self.write("jobs/lines", "")
             begin = time.perf_counter()
             self.sh(*argv, "sbatch", f"--array=1-{ARRAY_SIZE}", script, env=env, cwd=directory)
-            seconds_until(lambda: os.path.getsize(lines) == ARRAY_SIZE, 3000, 0.1)
-            self.table.add(f"array of {ARRAY_SIZE} short jobs", name, time.perf_counter() - begin, "s")
+            seconds_until(lambda: os.path.getsize(lines) == ARRAY_SIZE or time.perf_counter() - begin > MAX_ARRAY_SECONDS, pause=0.1)
+            rate = os.path.getsize(lines) / (time.perf_counter() - begin)
+            self.table.add(f"jobs a second in an array of {ARRAY_SIZE} short ones", name, rate, "1/s", "more")
+            self.sh(*argv, "scancel", "--user", "root", env=env, check=False)

@@ -182,6 +182,9 @@ fn a_daemon_is_reached_by_ssh() {
     assert!(fs::read_to_string(&log).unwrap().starts_with("-o ConnectTimeout=30 -T -l ann -p 2222 -- node1 sh -c "));
     from_afar(&["context", "create", "far", "--docker", "host=ssh://node1"]).ok();
     assert!(from_afar(&["-c", "far", "images"]).ok().contains("busybox"));
+    host.write("ssh.log", "");
+    from_afar(&["-c", "far", "inspect", "busybox", "bridge"]).ok();
+    assert_eq!(fs::read_to_string(&log).unwrap().lines().count(), 1, "all requests of a command share one login");
     // The container sees the end of its input, with both clients and both variables.
     for (client, variable) in [(HOIST, "HOIST_HOST"), (HOIST, "DOCKER_HOST"), ("docker", "DOCKER_HOST")] {
         let mut command = host.command("sh");

@@ -4,10 +4,10 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -32,10 +32,15 @@ const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for any answer: a daemon that is starting may have thousands of containers to restore.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A connection that was unused for longer may have been dropped on the way without notice.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
+
 pub trait DaemonStream: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> DaemonStream for T {}
 
-/// A command's client of the daemon. Each request uses a new connection.
+type KeptConnection = (SendRequest<RequestBody>, Instant);
+
+/// A command's client of the daemon. Each request uses a new connection, except over SSH, where a login takes long.
 #[derive(Debug, Clone)]
 pub struct Client {
     host: DaemonHost,
@@ -47,12 +52,22 @@ pub struct Client {
     pub(super) headers: Vec<(http::HeaderName, http::HeaderValue)>,
     /// Whether a response came from a manager that cannot reach a leader.
     pub(super) stale: Arc<AtomicBool>,
+    /// The connections over SSH that have had a response, with its time.
+    kept: Arc<Mutex<Vec<KeptConnection>>>,
 }
 
 impl Client {
     /// Creates a client. With `autostart`, it starts the daemon if none is running.
     pub fn new(host: DaemonHost, autostart: Option<Autostart>) -> Self {
-        Self { host, tls: None, autostart, for_queue: false, headers: Vec::new(), stale: Arc::default() }
+        Self {
+            host,
+            tls: None,
+            autostart,
+            for_queue: false,
+            headers: Vec::new(),
+            stale: Arc::default(),
+            kept: Arc::default(),
+        }
     }
 
     /// Creates a client of a daemon on another machine, which is identified by its certificate.
@@ -116,8 +131,34 @@ impl Client {
         DaemonRequest::new(self, http::Method::DELETE, path.into())
     }
 
-    /// Opens a connection on which one request can be sent.
+    fn kept(&self) -> MutexGuard<'_, Vec<KeptConnection>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Offers a connection for another request, once its response has been read.
+    pub(super) fn keep(&self, sender: SendRequest<RequestBody>) {
+        if matches!(self.host, DaemonHost::Ssh(_)) {
+            self.kept().push((sender, Instant::now()));
+        }
+    }
+
+    async fn reuse(&self) -> Option<SendRequest<RequestBody>> {
+        if self.kept().is_empty() {
+            return None;
+        }
+        // The task of a connection has yet to notice that its response has ended.
+        tokio::task::yield_now().await;
+        let mut kept = self.kept();
+        kept.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < MAX_IDLE_TIME);
+        let idle = kept.iter().position(|(sender, _)| sender.is_ready())?;
+        Some(kept.swap_remove(idle).0)
+    }
+
+    /// Returns a connection on which a request can be sent.
     pub(super) async fn connect(&self) -> Result<SendRequest<RequestBody>, ClientError> {
+        if let Some(sender) = self.reuse().await {
+            return Ok(sender);
+        }
         let stream = self.open().await?;
         let (sender, connection) = http1::Builder::new()
             .handshake(TokioIo::new(EarlyResponseStream::new(stream)))

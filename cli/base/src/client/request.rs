@@ -133,6 +133,7 @@ impl<'a> DaemonRequest<'a> {
             }
         };
         let response = answer.map_err(|err| self.client.no_response_error(err))?;
+        self.client.keep(sender);
         if response.headers().contains_key(hoist_docker::STALE_HEADER) {
             self.client.stale.store(true, Ordering::Relaxed);
         }
