@@ -72,13 +72,17 @@ fn a_crashing_service_is_diagnosed_fixed_and_rolled_back_and_its_node_drained() 
     browser.click("Roll back");
     assert!(until(|| host.hoist(&["compose", "exec", "-T", "api", "sh", "-c", "echo $DB"]).stdout == "first\n"));
 
-    for (path, text) in
-        [("/containers", "by-hand"), ("/images", "only-there"), ("/volumes", "shop_data"), ("/events", "by-hand")]
-    {
+    for (path, text) in [
+        ("/containers", "by-hand"),
+        ("/images", "only-there"),
+        ("/volumes", "shop_data"),
+        ("/events?q=by-hand", "container exited by-hand"),
+    ] {
         open(path);
         browser.shows(text);
     }
     open("/services/shop_api");
+    browser.find("//h1/span[.='running']");
     browser.type_in("//input[@name='replicas']", "\u{e010}\u{e003}2\n");
     assert!(until(|| host.hoist(&["service", "ls", "--format", "{{.Replicas}}"]).ok() == "2/2\n"));
 
@@ -86,8 +90,7 @@ fn a_crashing_service_is_diagnosed_fixed_and_rolled_back_and_its_node_drained() 
     open(&format!("/nodes/{node}"));
     browser.shows("disk free");
     browser.click("Drain…");
-    let drain = browser.find("//details//button");
-    browser.call("POST", &format!("{drain}/click"), &json!({})).unwrap();
+    browser.click(&format!("Drain {}", host.other("hostname", &[]).ok().trim()));
     browser.shows("drained");
     assert_eq!(host.hoist(&["node", "inspect", "-f", "{{.Spec.Availability}}", &node]).ok(), "drain\n");
 }

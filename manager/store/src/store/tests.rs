@@ -280,12 +280,12 @@ async fn newer_change_formats_wait_until_all_managers_support_them() {
 #[test]
 fn data_from_a_newer_binary_is_detected_by_its_protocol_version() {
     let later = serde_json::json!([
-        { "put": { "object": { "kind": "cluster", "record": { "protocol": 9 } } } },
+        { "put": { "object": { "kind": "cluster", "record": { "protocol": 999 } } } },
         { "teleport": { "task": "x" } },
     ]);
     let bytes = [&[2], serde_json::to_vec(&later).unwrap().as_slice()].concat();
     let error = crate::decode_changes(&bytes, Protocol::NEWEST).unwrap_err().to_string();
-    assert!(error.starts_with("the log entry uses version 9"), "{error}");
+    assert!(error.starts_with("the log entry uses version 999"), "{error}");
     // Without it, the error at least names the kind, and nothing is skipped.
     let bytes = [&[2], serde_json::to_vec(&[&later[1]]).unwrap().as_slice()].concat();
     let error = crate::decode_changes(&bytes, Protocol::NEWEST).unwrap_err();
