@@ -74,11 +74,12 @@ fn snakemake_runs_as_a_job_that_submits_its_steps() {
 #[test]
 fn the_containers_of_a_private_network_find_each_other_by_host_name() {
     let lab = GpuLab::new("");
+    // A node may learn the other container's name only after both have started. The job's time limit ends the wait.
     lab.write(
         "task.sh",
         "mkdir /tmp/www; echo page $SLURM_PROCID >/tmp/www/index.html; httpd -p 8000 -h /tmp/www
          hostname >name.$SLURM_PROCID; until [ -s name.0 ] && [ -s name.1 ]; do sleep 0.1; done
-         wget -qO got.$SLURM_PROCID http://$(cat name.$((1 - SLURM_PROCID))):8000/
+         until wget -qO got.$SLURM_PROCID http://$(cat name.$((1 - SLURM_PROCID))):8000/; do sleep 0.1; done
          until [ -s got.0 ] && [ -s got.1 ]; do sleep 0.1; done",
     );
     let script =
