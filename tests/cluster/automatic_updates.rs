@@ -119,6 +119,27 @@ fn an_update_that_never_becomes_ready_is_undone_with_its_data() {
 }
 
 #[test]
+fn writes_of_an_update_that_never_completes_are_not_undone_by_a_later_change() {
+    let (shop, registry) = LabRegistry::with_lab(1, 0);
+    ["old", "new"].iter().for_each(|tag| registry.publish(&shop, &format!("web:{tag}"), tag, 0));
+    let file = |tag: &str, replicas: u32, command: &str| {
+        let deploy = format!("{{replicas: {replicas}, placement: {{max_replicas_per_node: 1}}}}");
+        let keys =
+            format!("init: true, volumes: ['data:/state'], x-hoist-update: {{undo_data: true}}, deploy: {deploy}");
+        format!(
+            "services:\n  web: {{image: '{REGISTRY}/web:{tag}', command: \"{command}\", {keys}}}\nvolumes: {{data: {{}}}}\n"
+        )
+    };
+    shop.up(&file("old", 1, "sleep 1000")).ok();
+    // The second replica finds no node. The first writes after it has run for longer than an update is watched.
+    shop.up(&file("new", 2, "sh -c 'sleep 12; touch /state/order; exec sleep 1000'")).fails(1);
+    shop.wait_for("m1", "run --rm -v shop_data:/state busybox ls /state", "order");
+    assert_eq!(shop.m1("service inspect -f '{{.UpdateStatus.State}}' shop_web").ok(), "updating\n");
+    shop.up(&file("new", 1, "sleep 1000")).ok();
+    assert_eq!(shop.m1("compose exec -T web ls /state").ok(), "order\n");
+}
+
+#[test]
 fn load_adds_replicas_and_up_keeps_their_number() {
     let shop = ShopLab::new(1, 1);
     let file = "

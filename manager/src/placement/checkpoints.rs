@@ -1,13 +1,16 @@
 //! Updates with `undo_data`: what is to be done next with the copy of a service's volumes. It follows from the store
 //! alone, so tasks wait from the very transaction that begins an update or a rollback.
 
+use std::time::Duration;
+
 use hoist_proto::{
+    clock::Timestamp,
     id::ServiceId,
-    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, UpdateState},
+    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, TaskStatus, UpdateState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use crate::tasks::is_changing_image;
+use crate::tasks::{is_changing_image, saturating_add_time, update_config, with_rollback};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckpointStep {
@@ -59,7 +62,16 @@ pub(crate) fn covers(tables: &Tables, name: &str) -> bool {
     checkpoints.flat_map(|checkpoint| checkpoint.volumes.values().flatten()).any(|volume| volume == name)
 }
 
-/// Makes the copies obsolete whose services have passed a check, or else have completed their update. This belongs in
+/// Whether a task has passed its check, or has run for `monitor` without one. Its update may never complete, as when
+/// another replica finds no node, and a later change must not undo what it has written meanwhile.
+fn has_been_ready(status: &TaskStatus, monitor: Duration, now: Timestamp) -> bool {
+    let until = if status.state.is_final() { status.at } else { now };
+    status.running_since.is_some_and(|since| {
+        status.health != HealthState::None || !status.is_restarting() && until > saturating_add_time(since, monitor)
+    })
+}
+
+/// Makes the copies obsolete whose services have been ready, or else have completed their update. This belongs in
 /// the transaction that records either, because the next one may remove the task.
 pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let Some(automation) = tx.automation().cloned() else { return Ok(()) };
@@ -72,11 +84,12 @@ pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
             service.spec_hash == checkpoint.spec_hash
                 && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Completed)
         });
+        let config = tx.services().get(id).map(|service| update_config(service)).unwrap_or_default();
+        let (monitor, now) = (with_rollback(config).monitor, tx.now());
         let has_passed = tx.tasks_of(id).any(|task| {
             *task.spec_hash == *checkpoint.spec_hash
-                && task.status.health != HealthState::None
-                && task.status.running_since.is_some()
                 && !checkpoint.earlier_tasks.contains(&task.id)
+                && has_been_ready(&task.status, monitor, now)
         });
         if is_complete || has_passed {
             tx.modify::<Automation>(&automation.id, |automation| {
