@@ -4,8 +4,10 @@
 use std::{env, io::Write, path::Path};
 
 /// What `tests/run` installs from other sources than Debian, below `target/`.
-const DOWNLOADED_TOOLS: [(&str, &str); 2] =
-    [("axe-core", "axe/node_modules/axe-core/axe.min.js"), ("submitit, Snakemake and Dask", "slurm/installed.txt")];
+const DOWNLOADED_TOOLS: [(&str, &str); 2] = [
+    ("axe-core", "axe/node_modules/axe-core/axe.min.js"),
+    ("submitit, Snakemake, Dask and JupyterHub", "slurm/installed.txt"),
+];
 
 fn missing() -> Vec<&'static str> {
     if !rustix::process::geteuid().is_root() {

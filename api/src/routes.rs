@@ -169,6 +169,10 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/files", || post(hoist::projects::missing_files)),
     here("/hoist/v1/node/condition", || get(hoist::node_reports::condition)),
     here("/hoist/v1/node/cpu", || post(hoist::node_reports::cpu)),
+    here("/hoist/v1/node/sessions", || post(hoist::node_sessions::query)),
+    here("/hoist/v1/node/sessions/{id}", || {
+        get(hoist::node_sessions::send_files).put(hoist::node_sessions::receive_files)
+    }),
     here("/hoist/v1/node/usage", || get(hoist::node_usage::usage)),
     here("/hoist/v1/images/fetch", || post(hoist::distribution::fetch)),
     here("/hoist/v1/images/transfers", || get(hoist::distribution::transfers)),
@@ -228,6 +232,10 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/jobs/{name}/release", || post(hoist::jobs::release)).for_workers(),
     leader("/hoist/v1/jobs/{name}/requeue", || post(hoist::jobs::requeue)).for_workers(),
     leader("/hoist/v1/jobs/{name}/start", || get(hoist::jobs::start)).for_workers(),
+    leader("/hoist/v1/sessions", || get(hoist::sessions::list).post(hoist::sessions::create)).for_workers(),
+    leader("/hoist/v1/sessions/{name}", || get(hoist::sessions::inspect).delete(hoist::sessions::remove)).for_workers(),
+    leader("/hoist/v1/sessions/{name}/start", || post(hoist::sessions::start)).for_workers(),
+    leader("/hoist/v1/sessions/{name}/stop", || post(hoist::sessions::stop)).for_workers(),
     leader("/hoist/v1/crons", || get(hoist::jobs::crons).post(hoist::jobs::add_cron)).for_workers(),
     leader("/hoist/v1/crons/{name}", || delete(hoist::jobs::remove_cron)).for_workers(),
     leader("/hoist/v1/crons/{name}/pause", || post(hoist::jobs::pause_cron)).for_workers(),

@@ -15,6 +15,7 @@ use super::{
     build::BuildApiState, error::ApiError, history::AuditHistory, hoist::dashboard::DashboardControl,
     proxy::RemoteExecs,
 };
+use crate::hoist::input_meter::InputMeters;
 use crate::hoist::volume_steps::VolumeWork;
 
 /// The state that all handlers share. Cloning it is cheap.
@@ -39,6 +40,7 @@ pub struct ApiStateParts {
     pub stop: CancellationToken,
     pub history: AuditHistory,
     pub volume_work: VolumeWork,
+    pub input_meters: InputMeters,
     /// Set once the dashboard has been created, which needs this state itself.
     pub dashboard: OnceLock<Arc<dyn DashboardControl>>,
 }

@@ -8,6 +8,7 @@
 //! - `moves` takes volumes to other nodes, and `backups` keeps their schedules.
 //! - `checkpoints` copies volumes before an update with `undo_data`, and restores them if it fails.
 //! - `prefetch` downloads the images of jobs while they wait.
+//! - `sessions` gives interactive sessions their files when they start, and stops them when they are idle.
 //!
 //! They know nothing of each other. Each waits for a record that needs it, and has no timer until then. What must
 //! survive a change of leader is in the store.
@@ -22,6 +23,7 @@ mod follow;
 mod moves;
 mod notify;
 mod prefetch;
+mod sessions;
 mod sleep;
 
 use hoist_api::ApiState;
@@ -43,6 +45,7 @@ pub async fn run(state: ApiState) {
                     follow::run(&leader),
                     autoscale::run(&leader),
                     prefetch::run(&leader),
+                    sessions::run(&leader),
                     sleep::run(&leader),
                     certificates::run(&leader),
                     moves::run(&leader),

@@ -15,7 +15,7 @@ use hoist_toolbox::{parse_bool, suggest};
 
 use super::{
     CommandResult, Context, Exit,
-    args::{Cli, Command, GlobalFlags, system::SystemCommand},
+    args::{Cli, Command, GlobalFlags, session::SessionCommand, system::SystemCommand},
     client::{Autostart, Client, DaemonHost, TlsFiles},
     commands::{self, daemon::DaemonEntryPoints},
     completion,
@@ -88,6 +88,10 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
     if args.get(1).is_some_and(|word| word == "apptainer") {
         return Ok(Exit(hoist_apptainer::main(args.into_iter().skip(2))));
     }
+    if args.get(1).is_some_and(|word| word == hoist_ssh::SFTP_SERVER_COMMAND) {
+        hoist_ssh::serve_files()?;
+        return Ok(Exit::OK);
+    }
     // `hoist help run` means `hoist run --help`.
     let mut args = args;
     if args.get(1).is_some_and(|word| word == "help") {
@@ -129,6 +133,7 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
             let daemon = reach(&global).map(|(client, _)| client);
             commands::system::check::run(daemon, &global.data_root, printer)
         }
+        Command::Session { command: SessionCommand::SshConfig(args) } => commands::session::ssh_config(&args, printer),
         Command::Completion(args) => commands::completion::run(args, printer),
         Command::Unshare(args) => commands::unshare::run(args, &global.data_root, &global.run_root),
         Command::Oci(args) => Ok(oci(args.args.into_iter())),

@@ -6,3 +6,5 @@ pub(crate) const REPLACED_LABEL: &str = "hoist.replaced";
 pub(crate) const MOVED_SPEC_HASH: &str = "moved";
 /// The status message of a rollback that a user requested.
 pub(crate) const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
+/// The beginning of the status message of a task for which the queue has no room yet.
+pub(crate) const QUEUED_MESSAGE: &str = "waiting in the queue";

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     placement::{AffinityResolver, NodeAffinity, volumes},
     sweep::SweepTimer,
-    tasks::{PredecessorState, is_lost, predecessor, unreachable_hint},
+    tasks::{PredecessorState, awaits_queue, is_lost, predecessor, unreachable_hint},
 };
 
 /// The maximum number of tasks in one transaction: more might not fit into one log entry.
@@ -273,5 +273,5 @@ fn place_anywhere(snapshot: &mut SchedulerSnapshot, task: &Task) -> Result<TaskP
 }
 
 fn is_pending(task: &Task) -> bool {
-    task.status.state == TaskState::Pending && task.desired <= TaskState::Running
+    task.status.state == TaskState::Pending && task.desired <= TaskState::Running && !awaits_queue(task)
 }

@@ -25,3 +25,5 @@ pub const TASK_SERVICE: &str = "hoist.service.id";
 pub const PRE_START_OF: &str = "hoist.pre_start.of";
 /// The id of the job that a service, its containers and its networks belong to.
 pub const JOB: &str = "hoist.job.id";
+/// The name of the interactive session whose files a container has.
+pub const SESSION: &str = "hoist.session";

@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(11);
+    pub const NEWEST: Self = Self(12);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -47,6 +47,9 @@ impl Protocol {
     pub const ROUTES: Self = Self(10);
     /// The first version in which volumes can be moved and backed up. Their nodes need it too.
     pub const MOVES_AND_BACKUPS: Self = Self(11);
+    /// The first version with interactive sessions and with services in the queue. Nodes with an older version run no
+    /// sessions.
+    pub const SESSIONS: Self = Self(12);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -105,7 +108,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 11"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 12"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

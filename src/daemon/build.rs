@@ -126,6 +126,7 @@ pub async fn build(
         remote_execs: RemoteExecs::default(),
         history: AuditHistory::default(),
         volume_work: hoist_api::VolumeWork::default(),
+        input_meters: hoist_api::InputMeters::default(),
         clock,
         facts: hoist_api::SharedDaemonFacts::new(facts::gather(settings, roots, pools)?),
         tasks: TaskTracker::new(),

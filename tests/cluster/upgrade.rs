@@ -10,7 +10,7 @@ use crate::support::{
 };
 
 /// The newest version of the cluster's protocol.
-const NEWEST: &str = "11";
+const NEWEST: &str = "12";
 
 /// Returns the older build, and the flags of its daemon.
 fn earlier() -> (String, &'static [&'static str]) {

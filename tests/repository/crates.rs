@@ -120,6 +120,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-args", &["hoist-proto"]),
     // The command line knows the API's types, but not the server.
     ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),
+    ("hoist-ssh", &["hoist-cli-base", "hoist-docker", "hoist-proto"]),
     ("hoist-cli-engine", &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-image"]),
     (
         "hoist-cli-compose",
@@ -161,6 +162,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-compose",
             "hoist-convert",
             "hoist-runtime",
+            "hoist-ssh",
         ],
     ),
     (

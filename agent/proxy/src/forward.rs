@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use hoist_proto::spec::RouteProtocol;
+use hoist_proto::spec::{Route, RouteProtocol};
 use hoist_toolbox::chain;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, uri::Authority};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
@@ -19,6 +19,8 @@ use crate::{
 };
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+/// Short, because the next request waits for a task again.
+const RETRY_AFTER_SECONDS: &str = "5";
 
 /// What counts a request as open, for its client, its service and its task, until its response or tunnel has ended.
 type RequestGuards = (OpenRequest, CountedRequest, Lease);
@@ -149,8 +151,9 @@ impl Target {
         let preferred = cookie.as_ref().and_then(|name| headers::cookie(headers, name)).map(str::to_owned);
         let upgrade = is_websocket.then(|| hyper::upgrade::on(&mut request));
         let request = self.for_task(request, is_websocket).ok_or_else(|| bad_request("The path is not normalized"))?;
+        let wait = route.wait.unwrap_or(Route::DEFAULT_WAIT);
         let (mut response, lease) =
-            pool.send(request, preferred.as_deref()).await.map_err(|error| self.failure(error))?;
+            pool.send(request, preferred.as_deref(), wait).await.map_err(|error| self.failure(error))?;
 
         let is_switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if !is_switching {
@@ -238,7 +241,8 @@ impl Target {
     fn failure(&self, error: SendError) -> OwnAnswer {
         let (why, answer) = match error {
             SendError::Unavailable(why) => {
-                (why, OwnAnswer::new(StatusCode::SERVICE_UNAVAILABLE, "The service is not available"))
+                let answer = OwnAnswer::new(StatusCode::SERVICE_UNAVAILABLE, "The service is not available");
+                (why, OwnAnswer { header: Some((header::RETRY_AFTER, RETRY_AFTER_SECONDS.to_owned())), ..answer })
             }
             // The client's body has failed.
             SendError::Failed(error) if error.is_user() => return bad_request("The request is incomplete"),

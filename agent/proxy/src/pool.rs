@@ -28,8 +28,6 @@ use tokio::{
 
 use crate::{body::RequestBody, lock::lock};
 
-/// How long a request waits for a task that accepts it.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// How long other tasks are preferred to one that has refused a connection.
@@ -184,14 +182,15 @@ impl TaskPool {
         Some(Lease { upstream, connection: None })
     }
 
-    /// Sends a request to a task. It is offered to another one only if nothing of it was sent.
+    /// Sends a request to a task, and waits for one if necessary. It is offered to another one only if nothing of it was sent.
     pub async fn send(
         &self,
         mut request: Request<RequestBody>,
         preferred: Option<&str>,
+        wait: Duration,
     ) -> Result<(Response<Incoming>, Lease), SendError> {
         let (began, mut why) = (Instant::now(), None);
-        while let Some(left) = WAIT_TIMEOUT.checked_sub(began.elapsed()) {
+        while let Some(left) = wait.checked_sub(began.elapsed()) {
             let Some(mut lease) = self.choose(preferred) else {
                 // The service may be asleep.
                 self.news.notify_one();

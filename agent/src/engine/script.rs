@@ -8,6 +8,7 @@ use std::{
 };
 
 use hoist_image::{BuiltinImage, ContainerConfig, Reference};
+use hoist_proto::label;
 use hoist_proto::spec::{ContainerSpec, JobBatch, Mount, MountKind};
 use hoist_toolbox::{blocking, chain};
 
@@ -53,7 +54,7 @@ fn parse_libraries(listed: &str) -> Vec<(String, PathBuf)> {
 }
 
 impl EngineMachine {
-    /// Mounts this node's files for a script's commands. Other containers are left as they are.
+    /// Mounts this node's files for the commands of a script or a session. Other containers are left as they are.
     pub(super) async fn equip_script(&self, spec: &mut ContainerSpec) {
         let is_helper = |mount: &Mount| mount.source.as_deref() == Some(JobBatch::HELPER_MOUNT_SOURCE);
         if !spec.mounts.iter().any(is_helper) {
@@ -70,7 +71,9 @@ impl EngineMachine {
         let program = program.into_iter().map(|(name, path)| (path, format!("{}/{name}", JobBatch::PROGRAM_DIR)));
         // The directory is mounted, so that the job reaches the new socket after a restart of the daemon.
         let socket = (self.inner.engine.run_root().join(JobBatch::NODE_SOCKET_DIR), JobBatch::SOCKET_DIR.to_owned());
-        for (path, target) in program.chain([socket]).filter(|(path, _)| path.exists()) {
+        // Only scripts have a token for the queue.
+        let socket = (!spec.labels.contains_key(label::SESSION)).then_some(socket);
+        for (path, target) in program.chain(socket).filter(|(path, _)| path.exists()) {
             let source = path.display().to_string();
             sources.push(source.clone());
             spec.mounts.push(Mount {

@@ -4,8 +4,12 @@ use axum::{
     extract::{Path, Request, State as With},
     response::Response,
 };
+use tokio::io::BufReader;
+use tokio_util::io::InspectReader;
 
 use crate::{ApiState, error::ApiError, params::QueryParams, stream::hijack::HijackRequest};
+
+const COPY_BUFFER_BYTES: usize = 64 << 10;
 
 pub async fn connect(
     With(state): With<ApiState>,
@@ -20,18 +24,24 @@ pub async fn connect(
         return Err(ApiError::bad_request("this request needs an upgraded connection: send Connection: Upgrade"));
     }
     let stream = state.engine.connect(&id, port).await?;
-    stream.set_nonblocking(true).map_err(|error| ApiError::internal(error.to_string()))?;
+    stream
+        .set_nonblocking(true)
+        .and_then(|()| stream.set_nodelay(true))
+        .map_err(|error| ApiError::internal(error.to_string()))?;
     let stream = tokio::net::TcpStream::from_std(stream).map_err(|error| ApiError::internal(error.to_string()))?;
-    let stop = state.stop.clone();
+    let (stop, meter) = (state.stop.clone(), state.input_meters.of(&id));
     Ok(hijack.answer("application/octet-stream", &state.tasks, move |mut taken| async move {
-        let (mut reader, mut writer) = stream.into_split();
+        let (reader, mut writer) = stream.into_split();
+        let count = |bytes: &[u8]| meter.add_traffic(bytes.len());
+        let mut of_client = BufReader::with_capacity(COPY_BUFFER_BYTES, InspectReader::new(&mut taken.reader, count));
+        let mut of_port = BufReader::with_capacity(COPY_BUFFER_BYTES, InspectReader::new(reader, count));
         let there = async {
-            let _ = tokio::io::copy(&mut taken.reader, &mut writer).await;
+            let _ = tokio::io::copy_buf(&mut of_client, &mut writer).await;
             // Either side may finish first; close that direction and keep the other open.
             drop(writer);
         };
         let back = async {
-            let _ = tokio::io::copy(&mut reader, &mut taken.writer).await;
+            let _ = tokio::io::copy_buf(&mut of_port, &mut taken.writer).await;
             let _ = tokio::io::AsyncWriteExt::shutdown(&mut taken.writer).await;
         };
         tokio::select! {

@@ -1,5 +1,7 @@
 //! `POST /hoist/v1/exec`: runs an additional process in a container, over a single connection.
 
+use std::time::Duration;
+
 use axum::{
     extract::{Request, State as With},
     response::Response,
@@ -7,6 +9,7 @@ use axum::{
 use hoist_engine::TerminalSize;
 use hyper::upgrade::OnUpgrade;
 
+use super::input_meter::InputMeter;
 use super::session::{self, ClientDisconnected, ProcessSession};
 use crate::{
     ApiState, body,
@@ -15,6 +18,9 @@ use crate::{
     error::ApiError,
     stream::hijack::HijackRequest,
 };
+
+/// How long a terminal's output may take to arrive after its process has exited.
+const LAST_OUTPUT_DELAY: Duration = Duration::from_millis(500);
 
 pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
@@ -28,14 +34,16 @@ pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Respo
         .await
         .map_err(|err| ApiError::bad_request(format!("cannot read the request body: {err}")))?;
     let asked: ExecSessionRequest = body::parse(&bytes)?;
+    let meter = state.input_meters.of(&asked.container);
+    meter.add_input();
     let id = state.engine.exec_create(&asked.container, spec(asked.exec)?).await?.to_string();
     let size = console_size(asked.console_size);
     let stop = state.stop.clone();
-    let detach = asked.detach;
+    let (detach, hang_up) = (asked.detach, asked.hang_up);
     let inner = state.clone();
     Ok(hijack.answer(session::FRAMES_CONTENT_TYPE, &state.tasks, move |taken| async move {
         tokio::select! {
-            () = talk(inner, ProcessSession::new(taken), &id, size, detach) => {}
+            () = talk(inner, ProcessSession::new(taken), &id, size, detach, hang_up, &meter) => {}
             () = stop.cancelled() => {}
         }
     }))
@@ -47,6 +55,8 @@ async fn talk(
     id: &str,
     size: Option<hoist_engine::TerminalSize>,
     detach: bool,
+    hang_up: bool,
+    meter: &InputMeter,
 ) {
     let engine = &state.engine;
     let started = engine.exec_start(id, size).await;
@@ -72,9 +82,18 @@ async fn talk(
             tracing::debug!(exec = id, ?order, "{}", err.message());
         }
     };
-    let last = match session.relay(attached, engine.exec_wait(id), obey).await {
+    let tty = attached.tty;
+    // A program in the background may keep the terminal open for ever.
+    let cut_off = async {
+        if !tty || engine.exec_wait(id).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        tokio::time::sleep(LAST_OUTPUT_DELAY).await;
+    };
+    let last = match session.relay(attached, engine.exec_wait(id), cut_off, meter, obey).await {
         Ok(Ok(code)) => ProcessSessionEvent::Exit { code },
         Ok(Err(err)) => session::engine_error_event(err),
+        Err(ClientDisconnected) if hang_up => return obey(ProcessSessionCommand::Signal("HUP".into())).await,
         Err(ClientDisconnected) => return engine.exec_detached(id),
     };
     session.end(&last).await;

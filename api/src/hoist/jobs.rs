@@ -47,7 +47,7 @@ pub async fn submit(
 }
 
 /// Adds the information that the job's nodes need to pull its image.
-async fn with_image(
+pub(super) async fn with_image(
     state: &ApiState,
     peer: &ClientIdentity,
     headers: &HeaderMap,

@@ -12,6 +12,8 @@
 //! - [`node_reports`]: the condition and the load of a node.
 //! - [`notifications`]: the channels to which problems are sent.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
+//! - [`sessions`]: interactive sessions. [`node_sessions`]: their activity and files on a node, for which [`input_meter`]
+//!   counts what clients send.
 //! - [`snapshot`]: saves and restores the whole state of the cluster.
 //! - [`volumes`]: copies directories into volumes.
 //! - [`run`] and [`exec`]: run a container or a process over one connection, where Docker's clients need several
@@ -24,11 +26,13 @@ pub mod dashboard;
 pub mod devices;
 pub mod distribution;
 pub mod exec;
+pub mod input_meter;
 pub mod job_images;
 pub mod jobs;
 pub mod logs;
 pub mod network;
 pub mod node_reports;
+pub mod node_sessions;
 pub mod node_usage;
 pub mod nodes;
 pub mod notifications;
@@ -36,6 +40,7 @@ pub mod projects;
 pub mod routes;
 pub mod run;
 mod session;
+pub mod sessions;
 pub mod snapshot;
 pub mod volume_archives;
 mod volume_copies;

@@ -34,6 +34,7 @@ impl From<ControlError> for ApiError {
             | ControlError::NoSuchTask(_)
             | ControlError::NoSuchJob(_)
             | ControlError::NoSuchCron(_)
+            | ControlError::NoSuchSession(_)
             | ControlError::NoSuchNetwork(_)
             | ControlError::NoSuchNode(_)
             | ControlError::NoSuchFile { .. } => StatusCode::NOT_FOUND,

@@ -14,6 +14,7 @@ use hoist_image::{PullPolicy, RegistryCredentials};
 use hoist_proto::spec::ContainerSpec;
 use hyper::upgrade::OnUpgrade;
 
+use super::input_meter::InputMeter;
 use super::session::{self, ClientDisconnected, ProcessSession};
 use crate::{
     ApiState, body,
@@ -178,7 +179,9 @@ impl RunOperation {
                 std::task::Poll::Pending => waiting.await,
             }
         };
-        let carried = session.relay(attached, exit, |order| obey(engine, id, order)).await;
+        let unmetered = InputMeter::default();
+        let carried =
+            session.relay(attached, exit, std::future::pending(), &unmetered, |order| obey(engine, id, order)).await;
         carried.map(ended).inspect_err(|ClientDisconnected| engine.detached(id))
     }
 

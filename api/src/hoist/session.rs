@@ -10,6 +10,7 @@ use tokio::{
     sync::mpsc,
 };
 
+use super::input_meter::InputMeter;
 use crate::{
     dto::session::{ProcessSessionCommand, ProcessSessionEvent},
     error::{ApiError, engine_message},
@@ -61,7 +62,8 @@ impl ProcessSession {
         let _ = self.taken.writer.shutdown().await;
     }
 
-    /// Relays input, output and commands until the process has exited, and returns the result of `exit`.
+    /// Relays input, output and commands until the process has exited, and returns the result of `exit`. Once
+    /// `cut_off` has completed, no further output is waited for.
     ///
     /// # Errors
     /// [`ClientDisconnected`] if the client disconnects.
@@ -69,13 +71,23 @@ impl ProcessSession {
         &mut self,
         attached: AttachedStreams,
         exit: impl Future<Output = T>,
+        cut_off: impl Future<Output = ()>,
+        meter: &InputMeter,
         obey: impl Fn(ProcessSessionCommand) -> F,
     ) -> Result<T, ClientDisconnected> {
-        let AttachedStreams { mut output, mut input, .. } = attached;
+        let AttachedStreams { mut output, mut input, tty } = attached;
         let Self { taken: HijackedConnection { reader, writer }, unread, frame } = self;
         let (queue, mut waiting) = mpsc::channel::<Bytes>(MAX_QUEUED_INPUT_CHUNKS);
         let outward = async {
-            while let Ok(Some(chunk)) = output.next().await {
+            let mut cut_off = std::pin::pin!(cut_off);
+            loop {
+                let chunk = tokio::select! {
+                    biased;
+                    next = output.next() => if let Ok(Some(chunk)) = next { chunk } else { break },
+                    () = &mut cut_off => break,
+                };
+                // A program that keeps redrawing a terminal does not show that anyone is there.
+                meter.add_traffic(if tty { 0 } else { chunk.data.len() });
                 frame.clear();
                 frames::put(frame, pump::kind(chunk.stream), &chunk.data);
                 if writer.write_all(frame).await.is_err() || writer.flush().await.is_err() {
@@ -86,6 +98,11 @@ impl ProcessSession {
         };
         let feed = async {
             while let Some(data) = waiting.recv().await {
+                if tty {
+                    meter.add_input()
+                } else {
+                    meter.add_traffic(data.len())
+                }
                 let fed = if data.is_empty() { input.close().await } else { input.write(&data).await };
                 if fed.is_err() {
                     // The process has closed its input: discard the rest.

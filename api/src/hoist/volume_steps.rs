@@ -189,7 +189,7 @@ pub(super) fn body_of(write: impl FnOnce(&mut dyn io::Write) -> Result<(), ApiEr
     });
     let outcome =
         stream::once(async { writer.await?.map(|()| Bytes::new()).map_err(|error| io::Error::other(error.message)) });
-    let outcome = outcome.inspect_err(|error| tracing::warn!(%error, "cannot send the files of a volume"));
+    let outcome = outcome.inspect_err(|error| tracing::warn!(%error, "cannot send files"));
     Body::from_stream(ReaderStream::with_capacity(reading, STREAM_BUFFER_BYTES).chain(outcome))
 }
 

@@ -19,6 +19,8 @@ const FORWARDED_HEADER: &str = "hoist-passed-on";
 /// The header with the node that received the client's request, if another one handles it.
 const ORIGIN_NODE_HEADER: &str = "hoist-said-on";
 
+const COPY_BUFFER_BYTES: usize = 64 << 10;
+
 /// Returns whether another manager has forwarded the request.
 pub fn was_forwarded(request: &Request) -> bool {
     request.headers().contains_key(FORWARDED_HEADER)
@@ -80,7 +82,13 @@ pub async fn forward_over(state: &ApiState, stream: DuplexStream, mut request: R
             if let (Ok(ours), Ok(theirs)) = tokio::join!(ours, theirs) {
                 let (mut ours, mut theirs) = (TokioIo::new(ours), TokioIo::new(theirs));
                 // Either side may close the connection.
-                let _ = tokio::io::copy_bidirectional(&mut ours, &mut theirs).await;
+                let _ = tokio::io::copy_bidirectional_with_sizes(
+                    &mut ours,
+                    &mut theirs,
+                    COPY_BUFFER_BYTES,
+                    COPY_BUFFER_BYTES,
+                )
+                .await;
             }
         });
     }

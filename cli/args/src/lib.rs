@@ -29,6 +29,7 @@ pub mod plugin;
 pub mod registry;
 pub mod route;
 pub mod service;
+pub mod session;
 pub mod stack;
 pub mod swarm;
 pub mod system;
@@ -126,6 +127,14 @@ top_level! {
     /// Manage jobs, which wait in a queue for free resources
     #[command(display_order = 7)]
     Job { #[command(subcommand)] command: job::JobCommand },
+    /// Work in a job with SSH, an editor or Jupyter
+    #[command(
+        display_order = 7,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist session create dev --gpus 1 --idle 1h pytorch/pytorch\n  hoist session ssh-config >> ~/.ssh/config\n  ssh dev.hoist"
+    )]
+    Session { #[command(subcommand)] command: session::SessionCommand },
     /// Show the job queue, and manage its rules
     #[command(display_order = 7)]
     Queue(job::QueueArgs),

@@ -6,6 +6,7 @@ pub mod daemon;
 pub mod dashboard;
 pub mod job;
 pub mod plugin;
+pub mod session;
 pub mod stack;
 pub mod system;
 pub mod unshare;
@@ -59,6 +60,7 @@ pub fn is_for_queue(command: &Command) -> bool {
     matches!(
         command,
         C::Job { .. }
+            | C::Session { .. }
             | C::Gpu { .. }
             | C::Queue(_)
             | C::Usage(_)
@@ -90,6 +92,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Checkpoint { command } => checkpoint::run(cx, command).await,
         C::Manifest { command } => manifest::run(cx, command).await,
         C::Job { command } => job::run(cx, command).await,
+        C::Session { command } => session::run(cx, command).await,
         C::Gpu { command } => gpu::run(cx, command).await,
         C::Queue(args) => job::queue(cx, args).await,
         C::Usage(args) => job::usage(cx, args).await,

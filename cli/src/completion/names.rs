@@ -10,7 +10,7 @@ use hoist_docker::dto::network::Network;
 use hoist_docker::dto::node::Node;
 use hoist_docker::dto::service::Service;
 use hoist_docker::dto::volume::{Volume, VolumeList};
-use hoist_proto::spec::Job;
+use hoist_proto::spec::{Job, Session};
 use serde::de::DeserializeOwned;
 
 use super::here;
@@ -36,6 +36,7 @@ pub enum CandidateKind {
     Configs,
     Contexts,
     Jobs,
+    Sessions,
     /// `CONTAINER:` for `cp`, which also takes paths.
     ContainerPaths,
     /// All objects that `inspect` can show.
@@ -61,6 +62,7 @@ impl CandidateKind {
             ("SERVICE", _) if matches!(first, "compose" | "up" | "down" | "watch") => Self::ComposeServices,
             ("SERVICE", _) => Self::Services,
             ("JOB", _) => Self::Jobs,
+            ("SESSION", _) if verb != "create" => Self::Sessions,
             ("SRC" | "DEST", _) if commands == ["cp"] || commands == ["container", "cp"] => Self::ContainerPaths,
             ("STACK", _) => Self::Stacks,
             ("NODE" | "self|NODE", _) => Self::Nodes,
@@ -105,6 +107,9 @@ async fn ask(kind: CandidateKind, client: &Client) -> NameCandidates {
                 jobs.iter().map(|job| (job.number.to_string(), one_line(&job.spec.name))).collect();
             numbers.dedup();
             numbers
+        }
+        CandidateKind::Sessions => {
+            named(client, "/hoist/v1/sessions", |one: Session| (one.name, one.state.to_string())).await
         }
         CandidateKind::Images => images(client).await,
         CandidateKind::Networks => named(client, "/networks", |one: Network| (one.name, one.driver)).await,

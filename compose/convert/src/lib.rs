@@ -173,6 +173,7 @@ fn one_service(
         container,
         restart: deploy::restart(service, problems),
         placement: deploy::placement(service, problems),
+        queue: problems.read_key(service, hoist_keys::QUEUE, hoist_keys::queue).map(Box::new),
         ..TaskSpec::default()
     };
     let pulled = service.image.as_deref().filter(|_| service.build.is_none());

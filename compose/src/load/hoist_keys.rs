@@ -4,11 +4,13 @@ use super::node::Node;
 use super::pattern::subject;
 use super::report::LoadReport;
 use crate::diagnostic::nearest;
-use crate::model::hoist_keys::{self, AS_ME, BACKUP, CONTEXT, JOB, KeyError, MOVE, PROBE, ROUTE, SCALE, SEND, UPDATE};
+use crate::model::hoist_keys::{
+    self, AS_ME, BACKUP, CONTEXT, JOB, KeyError, MOVE, PROBE, QUEUE, ROUTE, SCALE, SEND, UPDATE,
+};
 
 const PREFIX: &str = "x-hoist";
 const PROJECT_KEYS: [&str; 3] = [AS_ME, CONTEXT, SEND];
-const SERVICE_KEYS: [&str; 7] = [AS_ME, JOB, PROBE, ROUTE, SCALE, SEND, UPDATE];
+const SERVICE_KEYS: [&str; 8] = [AS_ME, JOB, PROBE, QUEUE, ROUTE, SCALE, SEND, UPDATE];
 
 const VOLUME_KEYS: [&str; 2] = [BACKUP, MOVE];
 
@@ -49,8 +51,21 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
 
 fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Result<(), KeyError> {
     let value = value.to_json();
+    let is_replicated = service.at(["deploy", "mode"]).and_then(Node::as_str).is_none_or(|mode| mode == "replicated");
     match key {
         PROBE => hoist_keys::probes(&value).map(drop),
+        QUEUE => {
+            hoist_keys::queue(&value)?;
+            let order = |config| service.at(["deploy", config, "order"]).and_then(Node::as_str);
+            let message = if !is_replicated {
+                "only a replicated service can be in the queue"
+            } else if ["update_config", "rollback_config"].map(order).contains(&Some("start-first")) {
+                "the order start-first is not supported: a new container takes over the old one's devices"
+            } else {
+                return Ok(());
+            };
+            Err(KeyError { path: vec![QUEUE.to_owned()], message: message.to_owned() })
+        }
         ROUTE => {
             hoist_keys::routes(&value)?;
             let mut secrets = hoist_keys::route_secrets(&value).into_iter();
@@ -64,8 +79,7 @@ fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Re
         }
         SCALE => {
             hoist_keys::scaling(&value)?;
-            let mode = service.at(["deploy", "mode"]).and_then(Node::as_str).unwrap_or("replicated");
-            if mode == "replicated" && service.get("container_name").is_none() {
+            if is_replicated && service.get("container_name").is_none() {
                 return Ok(());
             }
             let message = "only a replicated service without container_name can be scaled".to_owned();
@@ -129,6 +143,8 @@ mod tests {
             "x-hoist-scale: {max: 8, cpu: 70}",
             "x-hoist-send: false",
             "x-hoist-scale: {idle: 15m}",
+            "x-hoist-queue: {partition: day, priority: -3, project: vision}",
+            "x-hoist-queue: {}",
             "x-hoist-route: [a.example, {host: b.example, path: /api, port: 9000, protocol: h2c, tls: local}]",
             "x-other: 1",
         ] {
@@ -148,6 +164,10 @@ mod tests {
             ("x-hoist-probe: 80", "expected a mapping"),
             ("x-hoist-scale: {min: 3, max: 2, cpu: 70}", "2 is less than min"),
             ("x-hoist-scale: {max: 2}", "max with cpu or requests"),
+            ("x-hoist-queue: {priority: high}", "expected a whole number"),
+            ("x-hoist-queue: {}\n    deploy: {mode: global}", "only a replicated service"),
+            ("x-hoist-queue: {}\n    deploy: {update_config: {order: start-first}}", "start-first is not supported"),
+            ("x-hoist-route: {host: a.test, wait: 2h}", "from 1s to 1h"),
             ("x-hoist-route: https://a.example", "without a scheme"),
             ("x-hoist-route: [{host: a, allow: [10.0.0.0/33]}]", "expected a network"),
             ("x-hoist-route: {host: a, allow: []}", "the list is empty"),

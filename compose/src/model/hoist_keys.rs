@@ -4,7 +4,7 @@ use std::{str::FromStr, time::Duration};
 
 use hoist_proto::{
     cron::read_schedule,
-    spec::{AutoscalePolicy, FollowPolicy, Probe, ProbeMethod, Probes, VersionTag},
+    spec::{AutoscalePolicy, FollowPolicy, Probe, ProbeMethod, Probes, ServiceQueueSettings, VersionTag},
 };
 use hoist_toolbox::{parse_bool, unit::compose_duration};
 use serde_json::{Map, Value};
@@ -23,6 +23,7 @@ pub const CONTEXT: &str = "x-hoist-context";
 pub const JOB: &str = "x-hoist-job";
 pub const MOVE: &str = "x-hoist-move";
 pub const PROBE: &str = "x-hoist-probe";
+pub const QUEUE: &str = "x-hoist-queue";
 pub const ROUTE: &str = "x-hoist-route";
 pub const SCALE: &str = "x-hoist-scale";
 pub const SEND: &str = "x-hoist-send";
@@ -229,6 +230,21 @@ pub fn scaling(value: &Value) -> Result<Scaling, KeyError> {
         return Err(settings.error_at("max", format!("{max} is less than min, {min}")));
     }
     Ok(Scaling { policy: Some(AutoscalePolicy { min, max, cpu, requests }), idle })
+}
+
+/// Reads `x-hoist-queue`.
+///
+/// # Errors
+/// Returns the first mistake.
+pub fn queue(value: &Value) -> Result<ServiceQueueSettings, KeyError> {
+    let settings = Settings::new(value, &[QUEUE], &["partition", "priority", "project", "user"])?;
+    let name = |key| settings.read(key, "a name", |text| (!text.is_empty()).then(|| text.to_owned()));
+    Ok(ServiceQueueSettings {
+        user: name("user")?,
+        project: name("project")?,
+        partition: name("partition")?,
+        priority: settings.read("priority", "a whole number", |text| text.parse().ok())?.unwrap_or(0),
+    })
 }
 
 /// Reads `x-hoist-update` of a service. `image` is `None` if the service builds its image.

@@ -61,17 +61,23 @@ struct ProjectQueue<'a> {
     users: Vec<UserQueue<'a>>,
 }
 
-/// Returns the indices of the waiting jobs in the order in which they should start. `weights` are those of the shapes.
+/// Returns the indices of the waiting jobs in the order in which they should start. `weights` are those of the shapes,
+/// and `preempts` says for each shape whether its partition preempts.
 pub(crate) fn order<I>(
     waiting: &[WaitingJob<I>],
     weights: &[f64],
+    preempts: &[bool],
     usages: &AccountUsages,
     now: Millis,
     policy: &QueuePolicy,
 ) -> Vec<usize> {
-    let mut levels: BTreeMap<Reverse<i32>, Vec<usize>> = BTreeMap::new();
+    let mut levels: BTreeMap<Reverse<(i32, i32)>, Vec<usize>> = BTreeMap::new();
     for (place, job) in waiting.iter().enumerate() {
-        levels.entry(Reverse(aged_priority(job, now, policy))).or_default().push(place);
+        let aged = aged_priority(job, now, policy);
+        // Age does not take a job past one that could preempt it. An old job would otherwise take back the resources
+        // that it has just given up, again and again.
+        let rank = if preempts[job.shape] { job.priority } else { aged };
+        levels.entry(Reverse((rank, aged))).or_default().push(place);
     }
     let mut ordered = Vec::with_capacity(waiting.len());
     // The usage that was added in this pass, for all priorities.

@@ -160,7 +160,9 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         let input = self.input;
         let weights: Vec<f64> = input.shapes.iter().map(|shape| weight(shape, &input.lab)).collect();
         let mut waits = Vec::new();
-        for place in order(input.waiting, &weights, input.usages, input.now, input.policy) {
+        let preempts = |shape: &JobShape| input.partitions[shape.partition].0.preemption == Preemption::Requeue;
+        let preempts: Vec<bool> = input.shapes.iter().map(preempts).collect();
+        for place in order(input.waiting, &weights, &preempts, input.usages, input.now, input.policy) {
             let job = &input.waiting[place];
             if let Err((reason, expected)) = self.consider(job) {
                 if let PendingReason::GivenWay(gone) = &reason {
@@ -307,7 +309,8 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         let partition = &input.partitions[shape.partition].0;
         let line = |hold| PartitionState { first: job.id.clone(), hold };
         if partition.preemption == Preemption::Requeue
-            && let Some(found) = victims(&self.lab, input.shapes, shape, rules, job.priority, input.running)
+            && let Some(found) =
+                victims(&self.lab, input.shapes, shape, rules, job.priority, partition.min_run, input.running)
         {
             let gone = found.jobs.iter().map(|place| input.running[*place].id.clone()).collect();
             return ((PendingReason::GivenWay(gone), Some(input.now)), Some(line(found.hold)));

@@ -28,6 +28,8 @@ impl Default for QueuePolicy {
 pub struct Partition {
     pub name: String,
     pub preemption: Preemption,
+    /// A job is not preempted before it has run this long.
+    pub min_run: Millis,
 }
 
 /// Whether a running job can be stopped for one with a higher priority.

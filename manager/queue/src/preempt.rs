@@ -14,13 +14,15 @@ pub(crate) struct PreemptionVictims {
     pub(crate) hold: BackfillReservation,
 }
 
-/// Finds room for a job with this `priority` among jobs of its partition with a lower one.
+/// Finds room for a job with this `priority` among jobs of its partition that have a lower one, and have run for
+/// `min_run`.
 pub(crate) fn victims<I>(
     lab: &NodeInventory,
     shapes: &[JobShape],
     shape: &JobShape,
     rules: &PlacementRules<'_>,
     priority: i32,
+    min_run: crate::Millis,
     running: &[RunningJob<I>],
 ) -> Option<PreemptionVictims> {
     let leading = lab.primary_request(shape);
@@ -32,6 +34,7 @@ pub(crate) fn victims<I>(
         .iter()
         .enumerate()
         .filter(|(_, job)| !job.leaving && job.priority < priority && shapes[job.shape].partition == shape.partition)
+        .filter(|(_, job)| min_run == 0 || job.started.saturating_add(min_run) <= rules.now)
         .map(|(place, _)| place)
         .collect();
     lower.sort_by_key(|place| (running[*place].priority, Reverse(running[*place].started)));

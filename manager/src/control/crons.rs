@@ -16,6 +16,9 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn add_cron(&self, caller: QueueCaller, mut spec: CronSpec) -> Result<String, ControlError> {
         self.inner.store.view(|tables| restrict(tables, &caller, &mut spec.request))?;
+        if spec.request.spec.session.is_some() {
+            return Err(ControlError::invalid("a session cannot have a schedule"));
+        }
         let (schedule, zone) = read_schedule(&spec.schedule, &spec.zone).map_err(ControlError::invalid)?;
         let name = spec.request.spec.name.clone();
         if name.is_empty() {

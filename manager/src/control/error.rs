@@ -15,6 +15,8 @@ pub enum ControlError {
     NoSuchJob(String),
     #[error("no such cron: {0}")]
     NoSuchCron(String),
+    #[error("no such session: {0}")]
+    NoSuchSession(String),
     /// The caller is not authorized for this request.
     #[error("{0}")]
     Forbidden(String),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use hoist_proto::id::JobId;
 use hoist_proto::spec::{
-    DeviceUsageTotals, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, JobStatus, Queue,
+    DeviceUsageTotals, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, Queue,
     QueueCaller, QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
 };
 use hoist_store::{Tables, Tx, WatchWakeup};
@@ -20,7 +20,7 @@ use super::{ControlApi, ControlError, query};
 use crate::{
     jobs::{
         JOB, JobRequestError, accept, can_see, check, check_priority, check_rules, check_rules_are_supported,
-        device_model, drop_service, end, is_admin, queue, submit, usage_of,
+        device_model, end, is_admin, queue, remove, requeue_ended, submit, usage_of,
     },
     tasks::node_name,
 };
@@ -217,11 +217,7 @@ impl ControlApi {
                 Ok(true)
             }
             _ => {
-                drop_service(tx, job)?;
-                tx.modify::<Job>(&job.id, |job| {
-                    let attempts = job.status.attempts;
-                    job.status = JobStatus { attempts, reason: "requeued".into(), ..JobStatus::default() };
-                })?;
+                requeue_ended(tx, job)?;
                 Ok(true)
             }
         })
@@ -239,8 +235,14 @@ impl ControlApi {
                     job.status.state
                 )));
             }
-            drop_service(tx, job)?;
-            tx.remove::<Job>(&job.id)?;
+            // Removing all finished jobs must not delete anyone's files.
+            if job.spec.session.is_some() {
+                let (label, name) = (job.label(), &job.spec.name);
+                return Err(ControlError::Conflict(format!(
+                    "job {label} is a session with its files: remove it with hoist session rm {name}"
+                )));
+            }
+            remove(tx, job)?;
             Ok(true)
         })
         .await
@@ -390,7 +392,7 @@ impl ControlApi {
 
 /// Returns a job as callers see it: with its nodes' names and the reason of a slow start, but without the image's
 /// credentials, which are only for its nodes.
-fn shown(tables: &Tables, job: &Job) -> Job {
+pub(super) fn shown(tables: &Tables, job: &Job) -> Job {
     shown_like(tables, job, &mut None)
 }
 
@@ -437,6 +439,13 @@ fn job_of<'a>(tables: &'a Tables, container: &str) -> Option<&'a Arc<Job>> {
 /// Finds jobs as [`find`] does, and fails unless the caller owns them or is an admin.
 fn find_own(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
     let found = find(tables, caller, name)?;
+    if let Some(job) = found.iter().find(|job| job.spec.replica.is_some() && !job.status.state.is_final()) {
+        return Err(ControlError::Conflict(format!(
+            "job {} is the replica {} of a service: change, scale or stop the service instead",
+            job.label(),
+            job.spec.name
+        )));
+    }
     let other = found.iter().find(|job| job.user != caller.user).filter(|_| !is_admin(tables, caller));
     match other {
         Some(job) => Err(ControlError::Forbidden(format!("job {} belongs to user {}", job.label(), job.user))),

@@ -26,6 +26,7 @@ pub(crate) mod plan;
 mod query;
 mod routes;
 mod services;
+mod sessions;
 mod volumes;
 mod watch;
 
@@ -35,6 +36,7 @@ pub use cluster::{ClusterJoinTokens, OpenedCluster};
 pub use counts::RecordCounts;
 pub use error::ControlError;
 pub use files::{FileChange, StoredFile};
+pub use sessions::{SessionStep, StartingSession};
 
 pub use limits::MAX_CLUSTER_TASKS;
 pub use services::{RegistryAuthFrom, ServiceChange};

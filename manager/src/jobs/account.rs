@@ -30,9 +30,14 @@ pub(crate) fn usage_of(job: &Job, now: Timestamp) -> JobResourceUsage {
 
 /// Returns the model of the first device of a job's current attempt, or its kind if the model is unknown.
 pub(crate) fn device_model(tables: &Tables, job: &Job) -> Option<String> {
-    let task = tables.tasks_of(job.status.service.as_ref()?).find(|task| !task.devices.is_empty())?;
-    let assigned = task.devices.first()?;
-    let kinds = task.node.as_ref().and_then(|node| tables.nodes().get(node)).map(|node| &node.description.devices);
+    let (assigned, node) = match &job.status.allocation {
+        Some(allocation) => (allocation.devices.first()?, job.status.nodes.first()),
+        None => {
+            let mut tasks = tables.tasks_of(job.status.service.as_ref()?);
+            tasks.find_map(|task| Some((task.devices.first()?, task.node.as_ref())))?
+        }
+    };
+    let kinds = node.and_then(|node| tables.nodes().get(node)).map(|node| &node.description.devices);
     let of_kind = kinds.into_iter().flatten().filter(|kind| kind.name == assigned.kind).flat_map(|kind| &kind.devices);
     let mut models = of_kind.filter(|device| device.name == assigned.name).map(|device| device.facts.model.to_string());
     models.find(|model| !model.is_empty()).or_else(|| Some(assigned.kind.clone()))

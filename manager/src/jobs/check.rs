@@ -12,7 +12,7 @@ use hoist_store::{Tables, Tx};
 use super::{
     JobRequestError, QueuePassView, is_admin,
     machines::gpus_on,
-    site,
+    sessions, site,
     view::{CONSTRAINT_ALTERNATIVE, members},
 };
 use crate::protocol_version;
@@ -22,6 +22,12 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     if spec.container.image.is_empty() {
         return Err(JobRequestError::invalid("a job needs an image"));
     }
+    if spec.replica.is_some() {
+        return Err(JobRequestError::invalid(
+            "only the queue creates jobs for replicas; give the service x-hoist-queue",
+        ));
+    }
+    sessions::check(tx, spec)?;
     let is_new = |needed: &hoist_proto::spec::JobDependency| {
         needed.delay.is_some()
             || needed.index.is_some()
@@ -160,7 +166,7 @@ fn give_processors(
 }
 
 /// Moves all device requests to `each`, where the queue counts them.
-fn devices(spec: &mut JobSpec) -> Result<(), JobRequestError> {
+pub(super) fn devices(spec: &mut JobSpec) -> Result<(), JobRequestError> {
     let resources = &mut spec.container.resources;
     spec.each.requests.append(&mut resources.all_requests());
     resources.device_requests.clear();
@@ -204,7 +210,7 @@ fn resolve_array_jobs(tables: &Tables, spec: &mut JobSpec) {
     }
 }
 
-fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
+pub(super) fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
     if site::has_node_files(&spec.container) && !partition.node_files {
         return Err(JobRequestError::Forbidden(format!(
             "partition {} does not run jobs on the node's own files: name an image, or ask an admin to set node_files: true",

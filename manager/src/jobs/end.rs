@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterNetwork, DeviceUsageTotals, Job, JobState, Queue, Service, ServiceLifecycle},
+    id::ServiceId,
+    spec::{ClusterNetwork, DeviceUsageTotals, Job, JobState, JobStatus, Queue, Service, ServiceLifecycle},
 };
 use hoist_store::{StoreError, Tx};
 
@@ -77,6 +78,7 @@ pub(crate) fn close_with_usage(
         job.status.ended = Some(now);
         job.status.expected = None;
         job.status.leaving = None;
+        job.status.allocation = None;
     })
 }
 
@@ -93,13 +95,47 @@ pub(crate) fn count(
     tx.modify::<Queue>(&queue, |queue| account::record_attempt(queue, job, model, now, used, last))
 }
 
-/// Removes a job's containers and its network.
+/// Removes the containers and the network of a job's last attempt. A container with a session's files is only stopped.
 pub(crate) fn drop_service(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
     drop_network(tx, job)?;
-    let Some(service) = job.status.service.clone().filter(|id| tx.services().get(id).is_some()) else { return Ok(()) };
-    tx.modify::<Service>(&service, |service| {
+    let Some(service) = job.status.service.as_ref().filter(|id| tx.services().get(id).is_some()) else { return Ok(()) };
+    if job.status.files.as_ref().is_some_and(|files| files.service == *service) {
+        return tx.modify::<Service>(service, |service| service.spec.lifecycle = ServiceLifecycle::Stopped);
+    }
+    remove_service(tx, service)
+}
+
+/// Removes the service of an attempt, if it still exists.
+pub(crate) fn remove_service(tx: &mut Tx<'_>, service: &ServiceId) -> Result<(), StoreError> {
+    if tx.services().get(service).is_none() {
+        return Ok(());
+    }
+    tx.modify::<Service>(service, |service| {
         service.spec.lifecycle = ServiceLifecycle::Removed;
         service.spec.remove_volumes = true;
+    })
+}
+
+/// Removes a job that has ended, with its containers, logs and files.
+pub(crate) fn remove(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
+    drop_service(tx, job)?;
+    if let Some(files) = &job.status.files {
+        remove_service(tx, &files.service)?;
+    }
+    tx.remove::<Job>(&job.id)
+}
+
+/// Puts a job that has ended back into the queue.
+pub(crate) fn requeue_ended(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
+    drop_service(tx, job)?;
+    let now = tx.now();
+    tx.modify::<Job>(&job.id, |job| {
+        let (attempts, files) = (job.status.attempts, job.status.files.take());
+        job.status = JobStatus { attempts, files, reason: "requeued".into(), ..JobStatus::default() };
+        if job.spec.session.is_some() {
+            // The time in which it was stopped does not count as waiting.
+            Arc::make_mut(&mut job.spec).begin = Some(now);
+        }
     })
 }
 

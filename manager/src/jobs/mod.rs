@@ -7,11 +7,13 @@
 //! - `rules` checks the queue's rules, and `site` applies their defaults to jobs.
 //! - `end` ends jobs, or puts them back into the queue.
 //! - `view` turns the tables into the input of `hoist-queue`; `machines` describes the nodes' devices and the requests
-//!   for them, and `depend` the dependencies between jobs.
+//!   for them, `capacity` what services leave of the nodes, and `depend` the dependencies between jobs.
 //! - `account` records the resource usage of jobs, and `checkpoint` lets requeued jobs resume where they stopped.
+//! - `sessions` has the rules for interactive sessions, and `replicas` those for the jobs of services in the queue.
 
 mod account;
 mod attempts;
+mod capacity;
 mod check;
 mod checkpoint;
 mod depend;
@@ -20,7 +22,9 @@ mod likely_nodes;
 mod limits;
 mod machines;
 mod refusal;
+pub(crate) mod replicas;
 mod rules;
+pub(crate) mod sessions;
 pub(crate) mod site;
 mod submit;
 mod view;
@@ -30,7 +34,9 @@ pub(crate) use attempts::is_active;
 pub(crate) use check::{check, check_priority};
 pub(crate) use checkpoint::{checkpoint_name, checkpoint_result, record_restore_outcome};
 pub(crate) use depend::{DependencyStatus, JobStateIndex};
-pub(crate) use end::{AttemptOutcome, close, close_with_usage, count, drop_service, end};
+pub(crate) use end::{
+    AttemptOutcome, close, close_with_usage, count, drop_service, end, remove, remove_service, requeue_ended,
+};
 pub(crate) use hoist_proto::cron::read_schedule;
 pub(crate) use hoist_proto::label::JOB;
 pub use limits::MAX_TASKS_PER_JOB;

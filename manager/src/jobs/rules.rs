@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use hoist_proto::{protocol::Protocol, spec::QueueSpec};
+use hoist_proto::{
+    protocol::Protocol,
+    spec::{AccountSpec, QueueSpec},
+    unit::parse_bytes,
+};
 use hoist_store::Tables;
 
 use super::{JobRequestError, check::constraints, site};
@@ -17,6 +21,12 @@ pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), JobRequestError> {
         constraints(&partition.constraints)?;
         site::check_partition(partition)
             .map_err(|why| JobRequestError::invalid(format!("partition {}: {why}", partition.name)))?;
+        if partition.min_run_minutes.is_some() && !partition.preempt {
+            return Err(JobRequestError::invalid(format!(
+                "partition {}: min_run_minutes needs preempt: true",
+                partition.name
+            )));
+        }
         if partition.idle_percent.is_some() != partition.idle_minutes.is_some() {
             return Err(JobRequestError::invalid(format!(
                 "partition {}: idle_percent and idle_minutes must both be set",
@@ -45,20 +55,27 @@ fn check_accounts(spec: &QueueSpec) -> Result<(), String> {
         if user.members.is_some() {
             return Err(format!("user {name}: only projects have members"));
         }
+        if let Some(size) = user.session_files.as_ref().filter(|size| parse_bytes(size).is_err()) {
+            return Err(format!("user {name}: invalid session_files {size:?}: expected a size such as 50g"));
+        }
         let is_refused = |project: &&String| !spec.project(project).admits(name);
         if let Some(project) = user.project.as_ref().filter(is_refused) {
             return Err(format!("user {name} is not a member of their default project {project}"));
         }
     }
     for (name, project) in &spec.projects {
-        if project.project.is_some() || project.max_priority.is_some() {
-            return Err(format!("project {name}: only users have project and max_priority"));
+        if project.project.is_some() || project.max_priority.is_some() || limits_sessions(project) {
+            return Err(format!("project {name}: only users have project, max_priority, sessions and session_files"));
         }
         if name == QueueSpec::EVERYONE && project.members.is_some() {
             return Err(format!("project {name:?} has the defaults of all projects, and cannot have members"));
         }
     }
     Ok(())
+}
+
+fn limits_sessions(account: &AccountSpec) -> bool {
+    account.sessions.is_some() || account.session_files.is_some()
 }
 
 /// Refuses rules that some of the managers would not understand.
@@ -76,6 +93,8 @@ pub(crate) fn check_rules_are_supported(tables: &Tables, spec: &QueueSpec) -> Re
         (has_defaults, Protocol::LAB_RULES, "a partition with defaults for its jobs"),
         (has_members, Protocol::LAB_RULES, "a project with members"),
         (has_user_settings, Protocol::LAB_RULES, "a user's project or max_priority"),
+        (spec.users.values().any(limits_sessions), Protocol::SESSIONS, "a limit for sessions"),
+        (spec.partitions.iter().any(|one| one.min_run_minutes.is_some()), Protocol::SESSIONS, "min_run_minutes"),
     ];
     for (_, needed, what) in features.into_iter().filter(|(is_used, ..)| *is_used) {
         protocol_version::require(tables, needed, what).map_err(JobRequestError::Precondition)?;

@@ -10,9 +10,9 @@ use hoist_proto::{
         SubmittedJob,
     },
 };
-use hoist_store::{Tables, Tx};
+use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JobRequestError, check, check_priority, limits};
+use super::{JobRequestError, check, check_priority, limits, sessions};
 
 /// Adds a job, or an array of jobs, to the queue.
 ///
@@ -61,6 +61,7 @@ pub(crate) fn accept(
     let mut spec = request.spec.clone();
     check(tx, &mut spec, &user)?;
     check_priority(tx, caller, &spec)?;
+    sessions::admit(tx, caller, request)?;
     Ok((user, spec))
 }
 
@@ -87,7 +88,7 @@ pub(crate) fn can_see(tables: &Tables, caller: &QueueCaller, owner: &str) -> boo
 }
 
 /// Returns the queue's record, and creates it with the first job.
-pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, JobRequestError> {
+pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, StoreError> {
     if let Some(queue) = tx.queue() {
         return Ok((**queue).clone());
     }
@@ -107,7 +108,7 @@ pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, JobRequestError> {
 }
 
 /// Returns the number of the next submission, and the first of the unique numbers for the jobs of its array.
-fn next_numbers(tx: &mut Tx<'_>, array_jobs: usize) -> Result<(u64, Option<u64>), JobRequestError> {
+pub(super) fn next_numbers(tx: &mut Tx<'_>, array_jobs: usize) -> Result<(u64, Option<u64>), StoreError> {
     let queue = queue(tx)?;
     // An older manager would drop the counter, and the numbers would repeat.
     let first = (tx.protocol() >= Protocol::LAB_RULES).then_some(ArrayIndex::FIRST_NUMBER + queue.array_jobs);

@@ -11,23 +11,23 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         AccountSpec, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node,
-        NodeState, PartitionSpec, Queue, QueueSpec, Task, VolumePolicy,
+        NodeState, PartitionSpec, Queue, QueueSpec, VolumePolicy,
     },
 };
 use hoist_queue::{
-    Account, AccountUsages, ArrayLimit, JobShape, NodeBooking, NodeCapacity, NodeInventory, NodePlacement, Partition,
-    PassInput, Preemption, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest,
-    WaitingJob, why_unsatisfiable,
+    Account, AccountUsages, ArrayLimit, JobShape, NodeBooking, NodeInventory, NodePlacement, Partition, PassInput,
+    Preemption, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest, WaitingJob,
+    why_unsatisfiable,
 };
-use hoist_scheduler::{holds_devices, why_devices_unsatisfiable};
+use hoist_scheduler::why_devices_unsatisfiable;
 use hoist_store::Tables;
 
 use super::{
     account::{millis, usage_of},
-    attempts,
+    attempts, capacity,
     depend::{DependencyStatus, JobStateIndex},
     machines::{DeviceDemandSet, NodeDeviceTable},
-    site,
+    replicas, sessions, site,
 };
 use crate::placement::inventory::{DataNodes, data_nodes};
 use crate::tasks::{node_name, unreachable_hint};
@@ -86,7 +86,7 @@ impl QueuePassView {
             wants.add(&spec.each);
         }
         let machines = NodeDeviceTable::of(&nodes, &wants);
-        let lab = lab(tables, &nodes, &machines, &wants);
+        let lab = capacity::inventory(tables, &nodes, &machines, &wants, &open);
         let mut view = Self {
             now,
             partitions,
@@ -203,6 +203,7 @@ impl QueuePassView {
         let nodes = &self.nodes;
         let is_separate = site::needs_separate_nodes(&self.specs[partition], spec);
         let oldest = match &spec.container.run_as {
+            _ if spec.session.is_some() => Protocol::SESSIONS,
             _ if is_separate || site::has_node_files(&spec.container) => Protocol::LAB_RULES,
             Some(_) => Protocol::RUN_AS,
             None => Protocol::OLDEST,
@@ -275,13 +276,14 @@ impl QueuePassView {
             let (shape, without_data) = of_spec
                 .entry(Arc::as_ptr(&job.spec))
                 .or_insert_with(|| {
-                    let data = data_nodes(tables, &job.spec);
-                    (self.shape(&job.spec, data.clone()), data.and_then(|data| wait_for_data(tables, &data)))
+                    let (data, why_not) = bound_nodes(tables, job);
+                    (self.shape(&job.spec, data), why_not)
                 })
                 .clone();
             let priority = job.spec.priority;
             if job.status.state == JobState::Running {
-                let Ok(shape) = shape else { continue };
+                // A job holds its resources even if its partition has been removed.
+                let shape = shape.unwrap_or_else(|_| self.any_shape());
                 let started = job.status.started.map_or(0, millis);
                 let used = usage_of(job, self.now);
                 self.usages.add(&account, used.device_millis as f64);
@@ -312,10 +314,12 @@ impl QueuePassView {
                     })
                 }),
             };
-            let submitted = millis(job.meta.created);
+            let restarted = job.spec.begin.filter(|_| job.spec.session.is_some());
+            let submitted = millis(restarted.unwrap_or(job.meta.created));
             // If no node has the job's kind of device any longer, the job is blocked, and its shape does not matter.
             let shape = shape.unwrap_or_else(|_| self.any_shape());
-            let home = job.status.checkpoint_node.as_ref().and_then(|node| self.place_of(node));
+            let home = job.status.checkpoint_node.as_ref().or(job.status.files.as_ref().map(|files| &files.node));
+            let home = home.and_then(|node| self.place_of(node));
             self.waiting.push(WaitingJob {
                 id: label,
                 account,
@@ -385,11 +389,31 @@ impl QueuePassView {
                 self.machines.add(node, &device.kind, &device.name, device.parts, &mut placement.takes);
             }
         }
+        if let Some((allocation, placement)) = job.status.allocation.as_ref().zip(on.values_mut().next()) {
+            for device in &allocation.devices {
+                self.machines.add(placement.node, &device.kind, &device.name, device.parts, &mut placement.takes);
+            }
+        }
         if job.spec.layout == JobLayout::WholeNodes {
             on.values_mut().for_each(|placement| placement.takes = self.lab.nodes()[placement.node].total.clone());
         }
         on.into_values().collect()
     }
+}
+
+/// Returns the only nodes that a job can use, if it is bound to some, and why it cannot start on any of them now.
+fn bound_nodes(tables: &Tables, job: &Job) -> (Option<DataNodes>, Option<String>) {
+    if let Some(replica) = &job.spec.replica {
+        let waiting = replicas::waiting_task(tables, replica).filter(|_| job.status.state == JobState::Pending);
+        return match waiting.map(|task| replicas::candidate_nodes(tables, task)) {
+            Some(Ok(nodes)) => (Some(DataNodes { nodes, volumes: Vec::new() }), None),
+            Some(Err(why)) => (None, Some(why)),
+            None => (None, None),
+        };
+    }
+    let data = data_nodes(tables, &job.spec);
+    let why_not = data.as_ref().and_then(|data| wait_for_data(tables, data));
+    (data, why_not.or_else(|| sessions::why_files_are_unavailable(tables, job)))
 }
 
 fn describe_data(tables: &Tables, data: &DataNodes) -> String {
@@ -408,7 +432,7 @@ fn wait_for_data(tables: &Tables, data: &DataNodes) -> Option<String> {
 
 fn partition(spec: &PartitionSpec) -> Partition {
     let preemption = if spec.preempt { Preemption::Requeue } else { Preemption::Never };
-    Partition { name: spec.name.clone(), preemption }
+    Partition { name: spec.name.clone(), preemption, min_run: u64::from(spec.min_run_minutes.unwrap_or(0)) * 60_000 }
 }
 
 /// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.
@@ -435,47 +459,4 @@ fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {
             projects: reservation.projects.clone(),
         })
         .collect()
-}
-
-/// Returns each node's total resources, and the part that is not used by anything other than jobs.
-fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &NodeDeviceTable, wants: &DeviceDemandSet) -> NodeInventory {
-    let state = |(place, node): (usize, &Arc<Node>)| {
-        let description = &node.description;
-        let amount = ResourceAmount { nano_cpus: description.nano_cpus, memory: description.memory };
-        let total = NodeCapacity { amount, parts: machines.usable(node, place) };
-        let others = tables.tasks_on(&node.id).filter(|task| !is_of_job(tables, task)).collect::<Vec<_>>();
-        let mut taken = NodeCapacity::default();
-        for task in others.iter().filter(|task| !task.status.state.is_final() && !task.desired.is_final()) {
-            taken.amount = taken.amount.plus(&held(task));
-        }
-        for device in others.iter().filter(|task| holds_devices(task)).flat_map(|task| &task.devices) {
-            machines.add(place, &device.kind, &device.name, device.parts, &mut taken);
-        }
-        for kind in &description.devices {
-            for device in &kind.devices {
-                for held in &device.held {
-                    machines.add(place, &kind.name, &device.name, held.parts, &mut taken);
-                }
-            }
-        }
-        let free = total.minus(&taken);
-        let ready = node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
-        let name = node.display_name().to_owned();
-        hoist_queue::Node { name, total, free, ready, machine: machines.machine(place) }
-    };
-    let states = nodes.iter().enumerate().map(state).collect();
-    NodeInventory::new(wants.all(), machines.all(), states)
-}
-
-fn is_of_job(tables: &Tables, task: &Task) -> bool {
-    tables.services().get(&task.service).is_some_and(|service| service.spec.labels.contains_key(super::JOB))
-}
-
-/// Returns the CPUs and memory that a service's task has reserved.
-fn held(task: &Task) -> ResourceAmount {
-    let resources = &task.spec.container.resources;
-    ResourceAmount {
-        nano_cpus: resources.reserved_nano_cpus.unwrap_or(0),
-        memory: resources.reserved_memory.unwrap_or(0),
-    }
 }

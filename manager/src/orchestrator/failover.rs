@@ -41,6 +41,8 @@ pub(super) fn starts_first(context: &ReconcileContext<'_>, service: &Service, ta
     update_config(service).order == UpdateOrder::StartFirst
         && task.status.state == TaskState::Running
         && !is_exclusive(context.tables, task)
+        // A replica in the queue has one allocation.
+        && task.spec.queue.is_none()
 }
 
 /// Replaces a task that cannot stay on its node; returns whether it did.

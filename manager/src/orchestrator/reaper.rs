@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use hoist_proto::label;
 use hoist_proto::spec::{Service, Task, TaskState};
 
 use super::{ReconcileStep, decide::ReconcileContext};
@@ -14,8 +15,9 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service) {
     let tables = context.tables;
     let limit = tables.cluster().map_or(DEFAULT_HISTORY_LIMIT, |cluster| cluster.task_history_limit) as usize;
     // The last task's container is taken over by its successor; the node must know the successor before the old record
-    // is deleted.
-    let limit = if service.spec.compose.is_some() { limit.max(1) } else { limit };
+    // is deleted. A session's last container has its files.
+    let keeps_last = service.spec.compose.is_some() || service.spec.labels.contains_key(label::SESSION);
+    let limit = if keeps_last { limit.max(1) } else { limit };
     let desired_now = |task: &Task, steps: &[ReconcileStep]| {
         steps
             .iter()

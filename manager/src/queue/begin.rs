@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
+    label,
     spec::{
-        AssignedDevice, ClusterNetwork, ContainerSpec, FileContent, Job, JobState, NetworkAttachment, NetworkMode,
-        NetworkSpec, OVERLAY_DRIVER, PartitionSpec, Placement, RecordMeta, RestartCondition, Service, ServiceLifecycle,
-        ServiceMode, ServiceRestart, ServiceSpec, TaskCheckpoint, TaskSpec, TaskState,
+        AssignedDevice, ClusterNetwork, ContainerSpec, FileContent, Healthcheck, Job, JobBatch, JobState, Mount,
+        MountKind, NamespaceMode, NetworkAttachment, NetworkMode, NetworkSpec, OVERLAY_DRIVER, PartitionSpec,
+        Placement, RecordMeta, RestartCondition, Service, ServiceLifecycle, ServiceMode, ServiceRestart, ServiceSpec,
+        SessionSpec, TaskCheckpoint, TaskSpec, TaskState,
     },
 };
 use hoist_store::{StoreError, Tx};
@@ -58,7 +60,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
     for (rank, JobTaskPlacement { node, devices }) in places.iter().enumerate() {
         let slot = u32::try_from(rank).unwrap_or(u32::MAX).saturating_add(1);
         let mut task = new_task(&service, slot, Some(node.clone()), TaskId::random());
-        task.desired = TaskState::Running;
+        task.desired = if job.spec.session.is_some() { TaskState::Ready } else { TaskState::Running };
         task.devices.clone_from(devices);
         let own = Arc::make_mut(&mut task.spec);
         own.checkpoint = job.spec.checkpoint.as_ref().map(|checkpoint| TaskCheckpoint {
@@ -156,6 +158,10 @@ fn service_spec(
     labels.insert(JOB.into(), job.id.to_string());
     labels.insert("hoist.job.number".into(), job.label());
     labels.insert("hoist.job.user".into(), job.user.clone());
+    if job.spec.session.is_some() {
+        labels.insert(label::SESSION.into(), job.spec.name.clone());
+        prepare_session(&mut container, &job.spec.name);
+    }
     container.labels.extend(labels.clone());
     // The queue has chosen the nodes; a service has no constraints with alternatives.
     let constraints =
@@ -164,7 +170,8 @@ fn service_spec(
         name: name.to_owned(),
         labels,
         mode: ServiceMode::ReplicatedJob { max_concurrent: 0, total_completions: tasks },
-        lifecycle: ServiceLifecycle::Running,
+        // A session starts once its container has its files.
+        lifecycle: if job.spec.session.is_some() { ServiceLifecycle::Created } else { ServiceLifecycle::Running },
         task: TaskSpec {
             container,
             restart: Some(ServiceRestart { condition: RestartCondition::None, ..ServiceRestart::default() }),
@@ -177,6 +184,29 @@ fn service_spec(
         },
         ..ServiceSpec::default()
     }
+}
+
+/// Mounts the helper binary that starts a session's shells. Without a command, it is also the first process.
+fn prepare_session(container: &mut ContainerSpec, name: &str) {
+    container.mounts.push(Mount {
+        kind: MountKind::Bind,
+        source: Some(JobBatch::HELPER_MOUNT_SOURCE.to_owned()),
+        target: SessionSpec::HELPER.to_owned(),
+        read_only: true,
+        ..Mount::default()
+    });
+    if [&container.entrypoint, &container.command].iter().all(|words| words.as_ref().is_none_or(Vec::is_empty)) {
+        container.entrypoint = Some(vec![SessionSpec::HELPER.to_owned(), "wait".to_owned()]);
+        // The image's check is about its own command, and would count as activity.
+        container
+            .healthcheck
+            .get_or_insert_with(|| Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() });
+    }
+    if container.network_mode != NetworkMode::Host && container.namespaces.uts != NamespaceMode::Host {
+        container.hostname.get_or_insert_with(|| name.to_owned());
+    }
+    container.env.push(format!("HOIST_SESSION={name}"));
+    container.env.extend(container.working_dir.as_ref().map(|dir| format!("HOIST_SESSION_DIR={dir}")));
 }
 
 /// Creates the network on which a job's tasks reach each other by name. A single task needs none, and neither does a

@@ -9,6 +9,7 @@
 //! - `begin` creates the service and the tasks of a job that starts.
 //! - `batch` prepares Slurm's variables and commands for a job's script.
 //! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
+//! - `replicas` keeps a job for each replica of a service with `x-hoist-queue`.
 //! - `run` is the loop.
 
 mod absence;
@@ -21,8 +22,13 @@ mod device_tests;
 mod hosts;
 mod idle;
 mod recur;
+#[cfg(test)]
+mod replica_tests;
+mod replicas;
 mod report;
 mod run;
+#[cfg(test)]
+mod session_tests;
 mod settle;
 #[cfg(test)]
 mod tests;

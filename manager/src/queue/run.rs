@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterVolume, Job, JobState, Node, Queue, Task, WaitCause},
+    spec::{ClusterVolume, Job, JobState, Node, Queue, Service, Task, WaitCause},
 };
 use hoist_queue::{PendingReason, QueuePlan, plan};
-use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
+use hoist_store::{Commit, RecordEvent, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use super::{begin, begin::JobTaskPlacement, recur, settle};
+use super::{begin, begin::JobTaskPlacement, recur, replicas, settle};
 use crate::{
     device_use::DeviceUsageTracker,
     images::ImageSource,
@@ -75,23 +75,31 @@ fn is_idle(tables: &Tables) -> bool {
 /// Returns whether a commit can change what the queue decides. A pass looks at every job that has not ended, so it must
 /// not follow each of the writes that make a job run: most of them are the queue's own.
 pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
-    store.view(|tables| {
-        !is_idle(tables)
-            && commit.events.iter().any(|event| {
-                if let Some((before, after)) = event.of::<Job>() {
-                    return job_matters(tables, before.map(|job| &**job), after.map(|job| &**job));
-                }
-                event.of::<Queue>().is_some_and(|(before, after)| match (before, after) {
-                    // Ignore changes of the usage, which the queue's own passes write.
-                    (Some(before), Some(after)) => before.spec != after.spec || before.crons != after.crons,
-                    _ => true,
-                }) || event.of::<Node>().is_some()
-                    || event.of::<ClusterVolume>().is_some()
-                    || event.of::<Task>().is_some_and(|(before, after)| {
-                        task_matters(before.map(|task| &**task), after.map(|task| &**task))
-                    })
-            })
-    })
+    let is_about_replica = |event: &RecordEvent| {
+        event.of::<Task>().and_then(|(before, after)| after.or(before)).is_some_and(|task| task.spec.queue.is_some())
+            || event
+                .of::<Service>()
+                .and_then(|(before, after)| after.or(before))
+                .is_some_and(|one| replicas::is_in_queue(one))
+    };
+    commit.events.iter().any(is_about_replica)
+        || store.view(|tables| {
+            !is_idle(tables)
+                && commit.events.iter().any(|event| {
+                    if let Some((before, after)) = event.of::<Job>() {
+                        return job_matters(tables, before.map(|job| &**job), after.map(|job| &**job));
+                    }
+                    event.of::<Queue>().is_some_and(|(before, after)| match (before, after) {
+                        // Ignore changes of the usage, which the queue's own passes write.
+                        (Some(before), Some(after)) => before.spec != after.spec || before.crons != after.crons,
+                        _ => true,
+                    }) || event.of::<Node>().is_some()
+                        || event.of::<ClusterVolume>().is_some()
+                        || event.of::<Task>().is_some_and(|(before, after)| {
+                            task_matters(before.map(|task| &**task), after.map(|task| &**task))
+                        })
+                })
+        })
 }
 
 fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bool {
@@ -107,7 +115,10 @@ fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bo
         // The last pass started the job, but has not determined what must happen while it runs.
         (JobState::Pending, JobState::Running) => {
             let spec = &after.spec;
-            spec.time_limit.is_some() || spec.checkpoint.is_some() || !spec.each.all_requests().is_empty()
+            settle::preemptible_from(tables, after).is_some()
+                || spec.time_limit.is_some()
+                || spec.checkpoint.is_some()
+                || !spec.each.all_requests().is_empty()
         }
         // The pass that ended the job has already given its resources to other jobs, but has not updated the jobs that
         // depend on it.
@@ -142,7 +153,7 @@ pub(crate) async fn pass(
     uses: &DeviceUsageTracker,
     sweep: &mut SweepTimer,
 ) -> Result<Option<Timestamp>, StoreError> {
-    if store.view(is_idle) {
+    if store.view(|tables| is_idle(tables) && !tables.services().iter().any(|service| replicas::is_in_queue(service))) {
         return Ok(None);
     }
     let now = store.clock().now();
@@ -150,10 +161,12 @@ pub(crate) async fn pass(
         .update(|tx| {
             let before = states(tx);
             let due = recur::create_due_jobs(tx, now)?;
+            replicas::settle(tx, uses)?;
             let wake = settle::settle(tx, now, uses)?.into_iter().chain(due).min();
             let view = QueuePassView::of(tx, now, None);
             let plan = plan(&view.input());
             carry_out(tx, &view, plan)?;
+            replicas::explain(tx)?;
             // Reasons and expected times change as time passes.
             sweep.end_with(tx.committed(), states(tx) != before);
             Ok::<_, StoreError>(wake)
@@ -176,9 +189,12 @@ fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<String>) -> 
             let devices = view.assigned(placement).into_iter();
             devices.map(|devices| JobTaskPlacement { node: view.nodes[placement.node].id.clone(), devices })
         };
-        let places = start.on.iter().flat_map(of).collect();
+        let mut places: Vec<_> = start.on.iter().flat_map(of).collect();
         tracing::debug!(job = start.id, backfilled = start.backfilled, "a job starts");
-        begin::start(tx, &job, places)?;
+        match places.pop_if(|_| job.spec.replica.is_some()) {
+            Some(place) => replicas::start(tx, &job, &place.node, place.devices)?,
+            None => begin::start(tx, &job, places)?,
+        }
     }
     for (gone, comes) in &plan.preempt {
         let Some(job) = job(tx, gone) else { continue };

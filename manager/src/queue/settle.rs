@@ -39,7 +39,10 @@ pub(crate) fn settle(
     let mut alarm = |at: Timestamp| wake = Some(wake.map_or(at, |known: Timestamp| known.min(at)));
     for (job, depends) in open.into_iter().zip(depends) {
         if job.status.state == JobState::Running {
-            running(tx, &job, now, uses, &mut alarm)?;
+            preemptible_from(tx, &job).filter(|at| *at > now).into_iter().for_each(&mut alarm);
+            if job.spec.replica.is_none() {
+                running(tx, &job, now, uses, &mut alarm)?;
+            }
         } else if let Some(deadline) = job.spec.deadline.filter(|deadline| *deadline <= now) {
             let reason = format!("its deadline passed at {deadline} before it could start");
             close(tx, &job, JobState::TimedOut, reason, None, now)?;
@@ -55,6 +58,12 @@ pub(crate) fn settle(
     }
     forget_old(tx, now)?;
     Ok(wake)
+}
+
+/// Returns when a running job's `min_run_minutes` end, if its partition has them.
+pub(super) fn preemptible_from(tables: &Tables, job: &Job) -> Option<Timestamp> {
+    let minutes = tables.queue()?.spec.partition(job.spec.partition.as_deref())?.min_run_minutes?;
+    job.status.started?.checked_add(Duration::from_secs(u64::from(minutes) * 60)).ok()
 }
 
 fn running(
@@ -325,7 +334,7 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
     })
 }
 
-/// Removes jobs that ended long ago, with their containers.
+/// Removes jobs that ended long ago, with their containers. Sessions stay until their owners remove them.
 fn forget_old(tx: &mut Tx<'_>, now: Timestamp) -> Result<(), StoreError> {
     let Some(hours) = tx.queue().map(|queue| queue.spec.keep_hours) else { return Ok(()) };
     let span = Duration::from_secs(u64::from(hours) * 3600);
@@ -334,13 +343,9 @@ fn forget_old(tx: &mut Tx<'_>, now: Timestamp) -> Result<(), StoreError> {
         .iter()
         .filter(|job| {
             let until = job.status.ended.and_then(|ended| ended.checked_add(span).ok());
-            job.status.state.is_final() && until.is_some_and(|until| until <= now)
+            job.status.state.is_final() && job.spec.session.is_none() && until.is_some_and(|until| until <= now)
         })
         .cloned()
         .collect();
-    for job in old {
-        drop_service(tx, &job)?;
-        tx.remove::<Job>(&job.id)?;
-    }
-    Ok(())
+    old.iter().try_for_each(|job| jobs::remove(tx, job))
 }

@@ -126,7 +126,7 @@ impl JobQueueFixture {
         self.world.store.view(first)
     }
 
-    async fn node(&self, index: usize, state: NodeState) {
+    pub(super) async fn node(&self, index: usize, state: NodeState) {
         let id = self.world.store.view(|tables| tables.nodes().iter().nth(index).unwrap().id.clone());
         let now = self.world.clock.now();
         let change = |node: &mut Node| (node.status.state, node.status.since) = (state, now);

@@ -25,6 +25,9 @@ pub(crate) fn prepare(tables: &Tables, spec: &mut ServiceSpec) -> Result<(), Str
         return Ok(());
     }
     protocol_version::require(tables, Protocol::ROUTES, &format!("service {} has a route, which", spec.name))?;
+    if routes.iter().any(|route| route.wait.is_some()) {
+        protocol_version::require(tables, Protocol::SESSIONS, "a route with wait")?;
+    }
     if spec.mode.is_job() || !matches!(spec.task.container.network_mode, NetworkMode::Networks | NetworkMode::Host) {
         return Err(format!("service {} cannot have a route: it is a job, or has no network of its own", spec.name));
     }

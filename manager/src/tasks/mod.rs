@@ -16,7 +16,7 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, Tables};
 
-use crate::marks::MOVED_SPEC_HASH;
+use crate::marks::{MOVED_SPEC_HASH, QUEUED_MESSAGE};
 
 pub(crate) use definition::{
     is_changing_image, is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, with_rollback,
@@ -34,6 +34,16 @@ pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_a
 /// Whether the task is, or was, to be replaced by one on another node.
 pub(crate) fn is_moved(task: &Task) -> bool {
     *task.spec_hash == *MOVED_SPEC_HASH
+}
+
+/// Whether the task cannot be placed before the queue has chosen its node.
+pub(crate) fn awaits_queue(task: &Task) -> bool {
+    task.spec.queue.is_some() && task.node.is_none()
+}
+
+/// Whether the queue has considered the task, and has no room for it yet.
+pub(crate) fn is_queued(task: &Task) -> bool {
+    awaits_queue(task) && task.status.message.starts_with(QUEUED_MESSAGE)
 }
 
 /// Whether a task still holds its addresses: it does until its state is final, no matter who reported that state.

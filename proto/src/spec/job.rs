@@ -132,6 +132,11 @@ pub struct JobSpec {
     pub batch: Option<JobBatch>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mail: Option<super::JobMail>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<super::SessionSpec>,
+    /// Set if the job holds resources for a replica of a service. Only the queue creates such jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica: Option<super::ReplicaSlot>,
 }
 
 /// Where a job's checkpoints are stored.
@@ -279,6 +284,12 @@ pub struct JobStatus {
     /// The id of the user who cancelled the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancelled_by: Option<u32>,
+    /// Where the files of a session are, once it has run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<Box<super::SessionFiles>>,
+    /// What the job of a replica holds while it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allocation: Option<Box<super::ReplicaAllocation>>,
 }
 
 /// Attempts that failed before the job ran.

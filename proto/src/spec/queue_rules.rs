@@ -101,6 +101,9 @@ pub struct PartitionSpec {
     pub max_time_hours: Option<u32>,
     /// Running jobs are preempted and requeued for jobs of higher priority.
     pub preempt: bool,
+    /// A job is not preempted before it has run this long.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_run_minutes: Option<u32>,
     /// A job is warned if its devices are busy less than this percentage of the time for `idle_minutes`.
     pub idle_percent: Option<u32>,
     pub idle_minutes: Option<u32>,
@@ -174,6 +177,12 @@ pub struct AccountSpec {
     /// For a user: replaces the queue's `max_priority`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_priority: Option<i32>,
+    /// For a user: the maximum number of sessions, including stopped ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<u32>,
+    /// For a user: the maximum size of the files that their sessions keep, such as `50g`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_files: Option<String>,
     /// For a project: the users who may charge it; `None` means everyone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
@@ -189,6 +198,8 @@ impl AccountSpec {
             device_hours: own.device_hours.or(defaults.device_hours),
             project: own.project.or(defaults.project),
             max_priority: own.max_priority.or(defaults.max_priority),
+            sessions: own.sessions.or(defaults.sessions),
+            session_files: own.session_files.or(defaults.session_files),
             members: own.members,
         }
     }

@@ -1,6 +1,7 @@
 //! Routes: the host names and paths at which the proxy of every node serves a service.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use ipnet::IpNet;
 use jiff::Timestamp;
@@ -32,6 +33,9 @@ pub struct Route {
     /// Whether a cookie keeps a client with one task.
     pub sticky: bool,
     pub tls: RouteTls,
+    /// How long a request waits for a task; `None` means [`Self::DEFAULT_WAIT`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait: Option<Duration>,
 }
 
 /// How the proxy speaks to a task.
@@ -61,6 +65,7 @@ pub enum RouteTls {
 impl Route {
     /// The label that declares routes for clients that drop `x-` keys.
     pub const LABEL: &str = "hoist.route";
+    pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
     /// Reads the routes of a label: `HOST[/PATH]:PORT` or `HOST:PORT[/PATH]`, separated by commas.
     ///

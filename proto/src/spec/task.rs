@@ -131,6 +131,9 @@ pub struct TaskSpec {
     /// The port of the service's first route, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub route_port: Option<u16>,
+    /// Set if the queue chooses the task's node and devices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<Box<super::ServiceQueueSettings>>,
     /// An unhealthy container is replaced as in Swarm, although the service comes from a compose file (`stack deploy`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace_unhealthy: bool,

@@ -1,4 +1,4 @@
-//! The program that provides Slurm's commands in the containers of jobs that run scripts.
+//! The program that provides Slurm's commands in the containers of jobs that run scripts, and the logins of sessions.
 //!
 //! `build.rs` compiles it into one static executable, because the images of jobs may have any C library or none. It
 //! therefore uses only the standard library. The agent mounts it under several names, and each name is a command:
@@ -8,6 +8,7 @@
 //! srun [OPTIONS] COMMAND [ARG...]              runs a command on each of the job's tasks
 //! scontrol show hostnames | requeue | …        answers a script's questions about its own job
 //! sbatch, squeue, …                            ask the queue, as the job's owner
+//! hoist-session shell | sftp | …               starts the programs of an interactive session
 //! ```
 
 mod batch;
@@ -24,6 +25,7 @@ mod remote;
 #[allow(clippy::duplicate_mod)] // each program has a copy
 mod resolve;
 mod scontrol;
+mod session;
 mod shell;
 mod slots;
 mod srun;
@@ -45,6 +47,7 @@ fn main() -> ExitCode {
     let done = match program.as_str() {
         "hoist-batch" => batch::main(arguments),
         "srun" => srun::main(&arguments),
+        "hoist-session" => session::main(&arguments),
         "scontrol" => scontrol::main(&arguments),
         name if queue::QUEUE_COMMANDS.contains(&name) => queue::run(name, &arguments),
         other => Err(format!("unknown program name {other:?}: expected hoist-batch or one of Slurm's commands")),

@@ -16,13 +16,19 @@ pub fn run(name: &str, arguments: &[OsString]) -> Result<u8, String> {
     let token = std::fs::read_to_string(TOKEN_FILE).map_err(|error| {
         format!("cannot read {TOKEN_FILE}: {error}; the managers may run an older version of Hoist")
     })?;
+    let mut command = hoist();
+    command.arg(name).args(arguments).env("HOIST_HOST", SOCKET).env("HOIST_JOB_TOKEN", token);
+    command.envs(super::variable("HOIST_IMAGE").map(|image| ("HOIST_IMAGE", image)));
+    Err(format!("cannot run hoist in {PROGRAM_DIR}: {}", command.exec()))
+}
+
+/// Returns a command that runs Hoist's own program.
+pub fn hoist() -> Command {
     let (program, loader) = (Path::new(PROGRAM_DIR).join("hoist"), Path::new(PROGRAM_DIR).join("ld.so"));
     // A static program has no loader.
     let mut command = Command::new(if loader.exists() { &loader } else { &program });
     if loader.exists() {
         command.args(["--library-path", PROGRAM_DIR]).arg(&program);
     }
-    command.arg(name).args(arguments).env("HOIST_HOST", SOCKET).env("HOIST_JOB_TOKEN", token);
-    command.envs(super::variable("HOIST_IMAGE").map(|image| ("HOIST_IMAGE", image)));
-    Err(format!("cannot run {}: {}", program.display(), command.exec()))
+    command
 }

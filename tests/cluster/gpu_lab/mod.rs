@@ -1,11 +1,18 @@
 //! A lab of two machines with stand-in GPUs and shared homes, used by people without root.
 
 mod distributed;
+mod jupyter;
 mod own_images;
 mod rules;
+mod services;
+mod sessions;
 mod shell;
 
-use std::{fs, os::unix::fs::chown, process::Command};
+use std::{
+    fs,
+    os::unix::{fs::chown, process::CommandExt},
+    process::{Child, Command},
+};
 
 use serde_json::json;
 
@@ -67,11 +74,16 @@ impl GpuLab {
 
     /// Runs a line in a user's shell on a machine, in their home.
     fn user(&self, name: &str, node: &str, line: &str) -> CommandOutput {
+        run(&mut self.user_command(name, node, line))
+    }
+
+    fn user_command(&self, name: &str, node: &str, line: &str) -> Command {
         let mut command = self.on(node);
         command.args(["setpriv", "--reuid", name, "--regid", name, "--init-groups", "env", "-C"]);
         command.arg(format!("/home/{name}")).args(["-u", "HOIST_DATA_ROOT", "-u", "HOIST_RUN_ROOT"]);
         command.args([format!("HOME=/home/{name}"), format!("USER={name}")]);
-        run(command.args(["timeout", "240", "bash", "-ec", line]))
+        command.args(["timeout", "--foreground", "240", "bash", "-ec", line]);
+        command
     }
 
     /// Runs a line in the shell of `ann` on `m1`.
@@ -92,10 +104,36 @@ impl GpuLab {
         self.ann("rm -f job.out; code=0; sbatch --wait job.sh >&2 || code=$?; cat job.out; exit $code")
     }
 
+    /// Sets the load that the GPUs report.
+    fn set_gpu_load(&self, percent: u32) {
+        for gpu in ["0.json", "1.json"] {
+            let (path, figures) = (self.site.path().join("work").join(gpu), json!({ "utilisation": percent }));
+            fs::write(path.with_extension("new"), figures.to_string()).unwrap();
+            fs::rename(path.with_extension("new"), path).unwrap();
+        }
+    }
+
     /// Waits until a line of `ann` prints a text.
     #[track_caller]
     fn wait_for(&self, line: &str, expected: &str) {
         assert!(wait_until(|| self.ann(line).stdout == expected), "{line}: {:?}", self.ann(line));
+    }
+}
+
+/// A command that runs in the background, and is ended with its process group.
+struct Background(Child);
+
+impl Background {
+    fn start(command: &mut Command) -> Self {
+        Self(command.process_group(0).spawn().unwrap())
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let group = nix::unistd::Pid::from_raw(self.0.id().cast_signed());
+        let _ = nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGTERM);
+        let _ = self.0.wait();
     }
 }
 

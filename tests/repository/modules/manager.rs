@@ -28,7 +28,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
         ("orchestrator", &["marks", "networks", "placement", "retry", "sweep", "tasks"]),
-        ("queue", &["device_use", "hash", "images", "jobs", "retry", "sweep", "tasks"]),
+        ("queue", &["device_use", "hash", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
         ("scheduler", &["placement", "retry", "sweep", "tasks"]),
         // Several managers.
         ("leader", &["error"]),

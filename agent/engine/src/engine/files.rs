@@ -1,11 +1,13 @@
 //! The engine's public API for the files of containers.
 
+use std::path::PathBuf;
+
 use tokio::io::AsyncRead;
 
 use super::Engine;
-use crate::Result;
 use crate::metrics::ContainerAction;
-use crate::model::{CopyOptions, PathStat};
+use crate::model::{ContainerStatus, CopyOptions, PathStat};
+use crate::{EngineError, Result};
 
 impl Engine {
     /// Returns the directory for files that only exist while the machine runs.
@@ -26,6 +28,35 @@ impl Engine {
     pub async fn size(&self, name: &str) -> Result<(u64, u64)> {
         let handle = self.inner.registry.find(name)?;
         Ok(self.inner.options.images.snapshot_size(handle.id.as_str()).await?)
+    }
+
+    /// Returns the directory with the own files of a stopped container, and the paths in it, without a leading slash, that
+    /// only served to mount the files of its devices.
+    ///
+    /// # Errors
+    /// `Conflict` if the container is running.
+    #[hoist_toolbox::boxed]
+    pub async fn stopped_files(&self, name: &str) -> Result<(PathBuf, Vec<String>)> {
+        let handle = self.inner.registry.find(name)?;
+        if handle.status().is_up() {
+            return Err(EngineError::Conflict(format!("container {name} is still running")));
+        }
+        let places =
+            handle.cell().state.device_places.iter().map(|path| path.trim_start_matches('/').to_owned()).collect();
+        Ok((self.images().snapshot(handle.id.as_str()).await?.upper, places))
+    }
+
+    /// Gives a container that has never run the files of an uncompressed layer, instead of any that it has.
+    ///
+    /// # Errors
+    /// `Conflict` if the container has been started; if the layer cannot be unpacked.
+    pub async fn replace_files(&self, name: &str, layer: impl std::io::Read + Send + 'static) -> Result<()> {
+        let handle = self.inner.registry.find(name)?;
+        let _op = handle.op.lock().await;
+        if handle.status() != ContainerStatus::Created {
+            return Err(EngineError::Conflict(format!("container {name} has already been started")));
+        }
+        Ok(self.images().replace_snapshot(handle.id.as_str(), layer).await?)
     }
 
     /// Returns the properties of a file in a container. If the path ends in a symbolic link, that is not followed.

@@ -87,7 +87,8 @@ impl Engine {
         let Some(mut users) = list().await else { return false };
         users.retain(|container| container.image_id == id.to_string());
         let is_finished_job = |container: &Container| {
-            container.spec.labels.contains_key(label::JOB) && container.state.status == ContainerStatus::Exited
+            let has = |label| container.spec.labels.contains_key(label);
+            has(label::JOB) && !has(label::SESSION) && container.state.status == ContainerStatus::Exited
         };
         if !users.iter().all(is_finished_job) {
             return false;

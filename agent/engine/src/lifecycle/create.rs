@@ -95,7 +95,9 @@ impl EngineInner {
         if let Some(bytes) = storage_size(&spec.storage_options)? {
             self.options.images.limit_snapshot(id.as_str(), bytes).await?;
         }
-        let planned = mounts::plan(self, id, &spec, &effective.volumes, &mut made.volumes)?;
+        // A session keeps its container's own files, so the image's volumes stay among them.
+        let image_volumes = if spec.labels.contains_key(label::SESSION) { &[] } else { &effective.volumes[..] };
+        let planned = mounts::plan(self, id, &spec, image_volumes, &mut made.volumes)?;
         let dir = self.container_dir(id);
         fs_err::create_dir_all(&dir)?;
         made.dir = true;

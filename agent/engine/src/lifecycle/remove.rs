@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use hoist_proto::label;
+
 use super::mounts;
 use super::start::remove_run_dir;
 use crate::container::ContainerHandle;
@@ -135,7 +137,9 @@ impl EngineInner {
             let has = |label: &String| record.effective.has_label(label);
             let fits = options.until.is_none_or(|until| record.created < until)
                 && options.labels.iter().all(has)
-                && !options.without_labels.iter().any(has);
+                && !options.without_labels.iter().any(has)
+                // Only its owner decides about the files of a session.
+                && !record.spec.labels.contains_key(label::SESSION);
             if !fits
                 || !matches!(
                     handle.status(),

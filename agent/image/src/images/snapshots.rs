@@ -1,6 +1,6 @@
 //! Snapshots: a container's own directories on top of an image's layers.
 
-use std::io::BufReader;
+use std::io::{BufReader, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Digest, ImageId};
+use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 
 use super::built::write_layer;
 use super::export::WRITE_BUFFER_BYTES;
@@ -84,6 +85,25 @@ impl ImageStore {
             unpack(root.file().as_fd(), BufReader::with_capacity(WRITE_BUFFER_BYTES, layer), &options)
                 .map(drop)
                 .map_err(|e| Error::unpack(file.display().to_string(), &upper, e))
+        })
+        .await
+    }
+
+    /// Replaces the files of a container that has never run by those of an uncompressed layer. They are on the disk when
+    /// this returns; after a failure, the container is unchanged.
+    ///
+    /// # Errors
+    /// [`Error::NoSnapshot`]; if the stream is not a whole layer, or the disk is full.
+    pub async fn replace_snapshot(&self, container_id: &str, layer: impl Read + Send + 'static) -> Result<(), Error> {
+        let upper = self.find_snapshot(container_id)?.upper;
+        let dirs = Arc::clone(&self.inner.dirs);
+        blocking(move || {
+            let staging = upper.with_file_name(format!("fs-{}", hoist_proto::id::number()));
+            let filled = fill_like(&staging, &upper, layer).and_then(|root| {
+                let swapped = renameat_with(CWD, &staging, CWD, &upper, RenameFlags::EXCHANGE);
+                swapped.and_then(|()| syncfs(root.file())).map_err(|e| Error::io("replace", &upper, e.into()))
+            });
+            filled.and(dirs.discard(&staging))
         })
         .await
     }
@@ -248,6 +268,25 @@ fn fill(dir: &Path, base: &str, top: Option<&Path>) -> Result<(PathBuf, PathBuf)
     let link = dir.join("base");
     symlink(base, &link).map_err(|e| Error::io("create", link, e))?;
     Ok((upper, work))
+}
+
+/// Creates a directory with the owner and mode of another one, and unpacks a layer into it.
+fn fill_like(dir: &Path, like: &Path, layer: impl Read + Send) -> Result<fs::File, Error> {
+    let create = || {
+        let look = fs::metadata(like)?;
+        fs::create_dir(dir)?;
+        std::os::unix::fs::chown(dir, Some(look.uid()), Some(look.gid()))?;
+        fs::set_permissions(dir, look.permissions())?;
+        fs::File::open(dir)
+    };
+    let root = create().map_err(|e| Error::io("create", dir, e))?;
+    let mut layer = BufReader::with_capacity(WRITE_BUFFER_BYTES, layer);
+    let options = UnpackOptions { whiteouts: true, ..UnpackOptions::default() };
+    unpack(root.file().as_fd(), &mut layer, &options)
+        .map_err(|e| Error::unpack("a container's files".to_owned(), dir, e))?;
+    // The sender reports its own failure at the end of the stream.
+    std::io::copy(&mut layer, &mut std::io::sink()).map_err(|e| Error::io("receive the files of", dir, e))?;
+    Ok(root)
 }
 
 /// Checks that an id can be used as a directory name.

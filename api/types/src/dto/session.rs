@@ -38,6 +38,9 @@ pub struct ExecSessionRequest {
     pub container: String,
     pub exec: ExecBody,
     pub detach: bool,
+    /// The process gets `SIGHUP` if the client disconnects, as after an SSH login, instead of running on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hang_up: bool,
     /// Rows and columns.
     pub console_size: Option<(u16, u16)>,
 }

@@ -27,7 +27,13 @@ pub async fn run(cx: &Context, args: ExecArgs) -> CommandResult {
     terminal::check(exec.tty, exec.attach_stdin)?;
     let size = if exec.tty && !args.detach { terminal::size() } else { None };
     let (tty, stdin) = (exec.tty, exec.attach_stdin);
-    let body = ExecSessionRequest { container: container.clone(), exec, detach: args.detach, console_size: size };
+    let body = ExecSessionRequest {
+        container: container.clone(),
+        exec,
+        detach: args.detach,
+        hang_up: false,
+        console_size: size,
+    };
     let stream = match open(cx, "/hoist/v1/exec", &body).await {
         Ok(stream) => stream,
         Err(failure) => return Err(hints::containers(cx, failure, &container).await),

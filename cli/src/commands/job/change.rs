@@ -30,7 +30,7 @@ pub async fn run(cx: &Context, args: JobNamesArgs, verb: &str) -> CommandResult 
 
 /// Removes jobs that have ended.
 pub async fn remove(cx: &Context, args: JobNamesArgs) -> CommandResult {
-    let names = names(cx, args, |job| job.status.state.is_final()).await?;
+    let names = names(cx, args, |job| job.status.state.is_final() && job.spec.session.is_none()).await?;
     each(cx, &names, async |name| Ok(cx.client.delete(path(name)).read().await?)).await
 }
 
@@ -65,7 +65,10 @@ async fn names(cx: &Context, args: JobNamesArgs, concerns: impl Fn(&Job) -> bool
         return Err(Failure::usage("jobs cannot be combined with --me, --user or --state"));
     }
     let known = selected_jobs(cx, &JobFilterArgs { me: which.me, ..JobFilterArgs::default() }).await?;
-    let chosen: Vec<Job> = selected_jobs(cx, &which).await?.into_iter().filter(|job| concerns(job)).collect();
+    // Replicas are changed through their services.
+    let is_replica = |job: &Job| job.spec.replica.is_some() && !job.status.state.is_final();
+    let mut chosen = selected_jobs(cx, &which).await?;
+    chosen.retain(|job| concerns(job) && !is_replica(job));
     for same in chosen.chunk_by(|one, next| one.number == next.number) {
         // A whole array needs only one request.
         let number = same[0].number;

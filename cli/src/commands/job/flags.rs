@@ -112,13 +112,17 @@ pub async fn resolve_script(
     Ok(ResolvedJobFlags { flags, batch: Some(batch), of_slurm, of_service: None })
 }
 
-/// Returns the image that a partition has for scripts that name none.
-async fn default_image(cx: &Context, partition: Option<&String>, script: &str) -> Result<String, Failure> {
+/// Returns the image that a partition has for scripts and sessions that name none.
+pub async fn partition_image(cx: &Context, name: Option<&String>) -> Result<Option<String>, Failure> {
     let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     // The queue reports an unknown partition, and lists the others.
-    let partition = rules.partition(partition.map(String::as_str)).or(rules.partition(None));
+    let partition = rules.partition(name.map(String::as_str)).or(rules.partition(None));
     let on_node = partition.filter(|partition| partition.node_files).map(|_| JobBatch::NODE_FILES_IMAGE.to_owned());
-    partition.and_then(|partition| partition.image.clone()).or(on_node).ok_or_else(|| {
+    Ok(partition.and_then(|partition| partition.image.clone()).or(on_node))
+}
+
+async fn default_image(cx: &Context, partition: Option<&String>, script: &str) -> Result<String, Failure> {
+    partition_image(cx, partition).await?.ok_or_else(|| {
         Failure::usage(format!("no image for {script}"))
             .hint("add #HOIST --image IMAGE or #SBATCH --container-image=IMAGE to the script, or set HOIST_IMAGE")
             .hint("an admin can give the partition a default with image or node_files in hoist queue rules")

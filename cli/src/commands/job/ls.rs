@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState},
+    spec::{Job, JobResources, JobState},
     unit,
 };
 use hoist_toolbox::json;
@@ -152,7 +152,10 @@ pub fn row(job: &Job, now: Timestamp) -> ListRow {
 
 /// Describes the requested resources, such as `2 gpu, 4 CPUs, 16GiB`.
 pub fn describe_resources(job: &Job) -> String {
-    let each = &job.spec.each;
+    describe_each(&job.spec.each)
+}
+
+pub fn describe_each(each: &JobResources) -> String {
     let mut parts: Vec<String> = each.devices.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     parts.extend(each.requests.iter().map(|request| match request.count {
         Some(count) if count > 0 => format!("{count} {}", request.describe()),

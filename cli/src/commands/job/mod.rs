@@ -30,6 +30,8 @@ mod values;
 
 use hoist_proto::spec::Job;
 
+pub(super) use flags::{partition_image, resolve};
+pub(super) use ls::{describe_each, whole_seconds};
 pub use queue::queue;
 pub use usage::usage;
 

@@ -131,6 +131,8 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         image: None,
         registry_auth: None,
         batch: None,
+        session: None,
+        replica: None,
     })
 }
 

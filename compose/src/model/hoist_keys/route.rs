@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use hoist_proto::spec::{IpNet, Route, RouteProtocol, RouteTls, route_host, route_path};
+use hoist_toolbox::unit::compose_duration;
 use serde_json::Value;
 
 use super::{KeyError, ROUTE, Settings, one_or_many, port};
 
-const KEYS: [&str; 10] =
-    ["host", "path", "port", "protocol", "strip", "redirect_from", "allow", "basic_auth", "sticky", "tls"];
+const KEYS: [&str; 11] =
+    ["host", "path", "port", "protocol", "strip", "redirect_from", "allow", "basic_auth", "sticky", "tls", "wait"];
 const HOST_FORM: &str = "a host name such as shop.example.com, in ASCII and without a scheme";
 
 /// Reads the routes of a service. Secrets have their keys in the file, and a port that is not given is 0.
@@ -47,6 +48,9 @@ fn route(value: &Value) -> Result<Route, KeyError> {
         basic_auth: settings.read("basic_auth", "the name of a secret", |text| Some(text.to_owned()))?,
         sticky: settings.flag("sticky")?,
         tls: tls(&settings)?,
+        wait: settings.read("wait", "a duration from 1s to 1h", |text| {
+            compose_duration(text).filter(|wait| (1..=3600).contains(&wait.as_secs()))
+        })?,
     };
     if route.allow.is_empty() && settings.entries.contains_key("allow") {
         return Err(settings.error_at("allow", "the list is empty; remove the key to admit all clients"));

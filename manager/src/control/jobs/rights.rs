@@ -9,8 +9,8 @@ use hoist_toolbox::SYSTEM_DIRS;
 use super::{confine::confine, nested};
 use crate::control::ControlError;
 
-/// Restricts a request to what its caller may do. A job runs as its owner if that user is unprivileged, or if it runs
-/// on the node's own files; one that another job submits has at most that job's rights.
+/// Restricts a request to what its caller may do. A job runs as its owner if that user is unprivileged, if it is a
+/// session, or if it runs on the node's own files; one that another job submits has at most that job's rights.
 ///
 /// # Errors
 /// The error names the first setting that the caller may not use.
@@ -20,10 +20,13 @@ pub(in crate::control) fn restrict(
     request: &mut JobRequest,
 ) -> Result<(), ControlError> {
     let node_files = request.spec.container.image == JobBatch::NODE_FILES_IMAGE;
-    let submitter = request.spec.batch.as_ref().and_then(|batch| batch.submitter.clone());
+    let of_session = request.spec.session.as_mut().and_then(|session| session.submitter.take());
+    // Those who may use the daemon can choose another user for their session.
+    let is_personal = of_session.as_ref().is_some_and(|owner| owner.uid != 0) && request.spec.container.user.is_none();
+    let submitter = request.spec.batch.as_ref().and_then(|batch| batch.submitter.clone()).or(of_session);
     if node_files && submitter.is_none() {
         return Err(ControlError::invalid(
-            "only scripts and commands of sbatch and srun can run on the node's own files",
+            "only sessions, and scripts and commands of sbatch and srun, can run on the node's own files",
         ));
     }
     if caller.run_as.is_some()
@@ -37,7 +40,7 @@ pub(in crate::control) fn restrict(
             nested::inherit(request, parent, process)?;
             parent.spec.container.run_as.clone()
         }
-        None => caller.run_as.clone().or_else(|| submitter.clone().filter(|_| node_files)),
+        None => caller.run_as.clone().or_else(|| submitter.clone().filter(|_| node_files || is_personal)),
     };
     let Some(run_as) = run_as else { return Ok(()) };
     let home = submitter.and_then(|submitter| submitter.home);

@@ -13,7 +13,7 @@ use crate::control::{
     plan::{PreparedPlan, plan},
     watch::{OperationFailure, ProgressWatcher, all_gone, all_up, ready},
 };
-use crate::revisions;
+use crate::{jobs::replicas, revisions, tasks};
 
 impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
@@ -50,6 +50,7 @@ impl ControlApi {
                 for service in &writes.services {
                     let before = tx.services().get(&service.id).map(|there| &there.spec);
                     devices::check(tx, &service.spec, before)?;
+                    replicas::check_service(tx, &service.spec, before)?;
                 }
                 revisions::begin(tx, name)?;
                 writes.write(tx)?;
@@ -116,6 +117,15 @@ impl ControlApi {
     }
 
     pub(super) async fn report_ready(&self, services: &[ServiceId], events: &mpsc::Sender<ProjectEvent>) {
+        let queued: Vec<String> = self.inner.store.view(|tables| {
+            let all = services.iter().flat_map(|service| tables.tasks_of(service));
+            all.filter(|task| tasks::is_queued(task))
+                .map(|task| format!("container {} is {}", task.name, task.status.message))
+                .collect()
+        });
+        for message in queued {
+            let _ = events.send(ProjectEvent::Warning { message }).await;
+        }
         let services = self.inner.store.view(|tables| ready(tables, services));
         let _ = events.send(ProjectEvent::Ready { services }).await;
     }

@@ -198,13 +198,15 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
                 OperationProgress::Pending(format!("container {name} is being restarted"))
             }
         },
+        // That may take hours, so only those wait who need the service.
+        TaskState::Pending if tasks::is_queued(task) && !must_be_healthy => OperationProgress::Done,
         TaskState::Ready if service.spec.lifecycle == ServiceLifecycle::Created => OperationProgress::Done,
         state => {
             if state < TaskState::Assigned
                 && let Some(error) = &status.error
                 && tables.nodes().iter().any(|node| node.status.state == NodeState::Ready)
-// In that case the orchestrator stops the old task first.
-&& !tables.tasks_of(&service.id).any(|old| is_blocked_by(tables, task, old))
+                // In that case the orchestrator stops the old task first.
+                && !tables.tasks_of(&service.id).any(|old| is_blocked_by(tables, task, old))
             {
                 return OperationProgress::Failed(format!("container {name}: {error}"));
             }

@@ -1,0 +1,109 @@
+//! Commands for interactive sessions.
+
+use clap::{Args, Subcommand};
+
+use super::{ListFormat, job::SubmitFlags};
+
+// `hoist session …`
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub enum SessionCommand {
+    /// Create a session and queue it
+    Create(Box<SessionCreateArgs>),
+    /// List sessions and the size of their files
+    #[command(visible_aliases = ["list", "ps"])]
+    Ls(SessionLsArgs),
+    /// Start stopped sessions, and wait until they run
+    #[command(after_help = "Example:\n  hoist session start dev")]
+    Start(SessionNamesArgs),
+    /// Stop sessions; they return their GPUs and keep their files
+    #[command(after_help = "Example:\n  hoist session stop dev")]
+    Stop(SessionNamesArgs),
+    /// Remove sessions and their files; your home is not affected
+    #[command(visible_alias = "remove")]
+    Rm(SessionRmArgs),
+    /// Start Jupyter or code-server in a session, and forward a local port to it
+    Open(SessionOpenArgs),
+    /// Print the entry for ~/.ssh/config with which ssh NAME.hoist reaches sessions
+    SshConfig(SshConfigArgs),
+    /// Speak SSH to a session on the standard streams, as the ProxyCommand of ssh
+    Proxy(SessionProxyArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(
+    disable_help_flag = true,
+    override_usage = "hoist session create SESSION [OPTIONS] [IMAGE] [COMMAND] [ARG...]",
+    after_help = "Examples:
+  hoist session create dev --gpus 1 --idle 1h pytorch/pytorch
+  hoist session create dev --gpus 1              with the partition's image"
+)]
+pub struct SessionCreateArgs {
+    /// Name of the session; its host name for ssh is SESSION.hoist
+    #[arg(value_name = "SESSION")]
+    pub session: String,
+    /// Stop after this long without input, CPU or GPU activity; 0 means never
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    pub idle: String,
+    #[command(flatten)]
+    pub submit: SubmitFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist session ls --format json")]
+pub struct SessionLsArgs {
+    /// Include the sessions of other users, if you may see them
+    #[arg(short, long)]
+    pub all: bool,
+    #[command(flatten)]
+    pub format: ListFormat,
+    /// Show names only
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SessionNamesArgs {
+    /// Name; admins can use USER/NAME
+    #[arg(value_name = "SESSION", required = true)]
+    pub sessions: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist session rm --force dev")]
+pub struct SessionRmArgs {
+    /// Stop a session that is running
+    #[arg(short, long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub names: SessionNamesArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  hoist session open dev jupyter\n  hoist session open dev 6006 --port 16006")]
+pub struct SessionOpenArgs {
+    /// Local port [default: a free one]
+    #[arg(short, long, value_name = "PORT")]
+    pub port: Option<u16>,
+    #[arg(value_name = "SESSION")]
+    pub session: String,
+    /// jupyter, code-server, or the port of a server that is already running
+    #[arg(value_name = "SERVER")]
+    pub server: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  ssh login.example hoist session ssh-config --via login.example >> ~/.ssh/config")]
+pub struct SshConfigArgs {
+    /// Machine of the cluster to which ssh logs in first [default: none, for ssh on such a machine]
+    #[arg(long, value_name = "[USER@]HOST")]
+    pub via: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  ssh -o 'ProxyCommand hoist session proxy %h' dev.hoist")]
+pub struct SessionProxyArgs {
+    /// Name, with or without .hoist
+    #[arg(value_name = "SESSION")]
+    pub session: String,
+}

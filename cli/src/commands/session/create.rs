@@ -1,0 +1,64 @@
+//! `hoist session create`
+
+use hoist_proto::{
+    spec::{RunAs, SessionSpec},
+    unit,
+};
+
+use super::{HOST_SUFFIX, SESSIONS_PATH};
+use crate::{
+    CommandResult, Context, Exit,
+    args::{job::SubmitFlags, session::SessionCreateArgs},
+    client::DaemonHost,
+    commands::job,
+    credentials,
+    failure::Failure,
+    spec::CallerEnvironment,
+};
+
+pub async fn run(cx: &Context, args: SessionCreateArgs) -> CommandResult {
+    let SessionCreateArgs { session: name, idle, submit: mut flags } = args;
+    let idle = unit::parse_duration(&idle).map_err(|error| Failure::usage(format!("--idle: {error}")))?;
+    reject_batch_flags(&flags)?;
+    if flags.words.is_empty() && flags.job.image.is_none() && flags.job.service.is_none() {
+        let image = job::partition_image(cx, flags.job.partition.as_ref()).await?;
+        flags.words.push(image.ok_or_else(|| {
+            Failure::usage("the session needs an image, as its partition has no default")
+                .hint("usage: hoist session create SESSION [OPTIONS] IMAGE")
+        })?);
+    }
+    flags.lifecycle.name = Some(name.clone());
+    let mut request = job::resolve(cx, flags).await?.request(cx).await?;
+    let is_local = matches!(cx.client.host(), DaemonHost::Unix(_));
+    let submitter = is_local.then(submitter);
+    request.spec.session = Some(SessionSpec { idle: (!idle.is_zero()).then_some(idle), submitter });
+    let auth = credentials::header_for(cx, &request.spec.container.image)?;
+    let sent = cx.client.post(SESSIONS_PATH).header_opt("x-registry-auth", auth).json(&request)?.done().await;
+    sent.map_err(|error| Failure::from(error).code(Failure::USAGE))?;
+    cx.printer.line(&name)?;
+    if cx.printer.err_is_terminal() {
+        cx.printer
+            .say(format!("connect with ssh {name}{HOST_SUFFIX}; hoist session ssh-config prints the entry for it"));
+    }
+    Ok(Exit::OK)
+}
+
+fn submitter() -> RunAs {
+    let around = CallerEnvironment::from_process();
+    let (person, home) = (around.caller(), around.var("HOME").filter(|home| home.starts_with('/')));
+    RunAs { uid: person.uid, gid: person.gid, groups: person.groups, home, ..RunAs::default() }
+}
+
+/// Rejects the flags that never reach the queue, which refuses the others.
+fn reject_batch_flags(flags: &SubmitFlags) -> Result<(), Failure> {
+    let job = &flags.job;
+    let given = [
+        (job.cron.is_some(), "--cron"),
+        (job.script.is_some(), "--script"),
+        (flags.lifecycle.name.is_some(), "--name"),
+    ];
+    match given.into_iter().find(|(is_given, _)| *is_given) {
+        Some((_, flag)) => Err(Failure::usage(format!("{flag} is not supported for sessions"))),
+        None => Ok(()),
+    }
+}

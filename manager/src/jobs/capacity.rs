@@ -1,0 +1,65 @@
+//! The resources that the queue can give to jobs.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use hoist_proto::{
+    id::TaskId,
+    spec::{Availability, Job, Node, NodeState, Task},
+};
+use hoist_queue::{NodeCapacity, NodeInventory, ResourceAmount};
+use hoist_scheduler::holds_devices;
+use hoist_store::Tables;
+
+use super::machines::{DeviceDemandSet, NodeDeviceTable};
+
+/// Returns each node's total resources, and the part that is not used by anything other than jobs.
+pub(super) fn inventory(
+    tables: &Tables,
+    nodes: &[Arc<Node>],
+    machines: &NodeDeviceTable,
+    wants: &DeviceDemandSet,
+    open: &[&Arc<Job>],
+) -> NodeInventory {
+    let allocated: BTreeSet<&TaskId> =
+        open.iter().filter_map(|job| Some(&job.status.allocation.as_ref()?.task)).collect();
+    let state = |(place, node): (usize, &Arc<Node>)| {
+        let description = &node.description;
+        let amount = ResourceAmount { nano_cpus: description.nano_cpus, memory: description.memory };
+        let total = NodeCapacity { amount, parts: machines.usable(node, place) };
+        let active = tables.tasks_on(&node.id).filter(|task| !task.status.state.is_final());
+        let others: Vec<_> = active.filter(|task| !is_of_job(tables, task) && !allocated.contains(&task.id)).collect();
+        let mut taken = NodeCapacity::default();
+        for task in others.iter().filter(|task| !task.desired.is_final()) {
+            taken.amount = taken.amount.plus(&held(task));
+        }
+        for device in others.iter().filter(|task| holds_devices(task)).flat_map(|task| &task.devices) {
+            machines.add(place, &device.kind, &device.name, device.parts, &mut taken);
+        }
+        for kind in &description.devices {
+            for device in &kind.devices {
+                for held in &device.held {
+                    machines.add(place, &kind.name, &device.name, held.parts, &mut taken);
+                }
+            }
+        }
+        let free = total.minus(&taken);
+        let ready = node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
+        let name = node.display_name().to_owned();
+        hoist_queue::Node { name, total, free, ready, machine: machines.machine(place) }
+    };
+    let states = nodes.iter().enumerate().map(state).collect();
+    NodeInventory::new(wants.all(), machines.all(), states)
+}
+
+fn is_of_job(tables: &Tables, task: &Task) -> bool {
+    tables.services().get(&task.service).is_some_and(|service| service.spec.labels.contains_key(super::JOB))
+}
+
+/// Returns the CPUs and memory that a service's task has reserved.
+fn held(task: &Task) -> ResourceAmount {
+    let resources = &task.spec.container.resources;
+    ResourceAmount {
+        nano_cpus: resources.reserved_nano_cpus.unwrap_or(0),
+        memory: resources.reserved_memory.unwrap_or(0),
+    }
+}

@@ -1,0 +1,162 @@
+//! The jobs that stand for the replicas of services with `x-hoist-queue`: what they request, and where they may run.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use hoist_proto::{
+    id::{JobId, NodeId},
+    protocol::Protocol,
+    spec::{
+        ContainerSpec, Job, JobResources, JobSpec, JobStatus, RecordMeta, ReplicaSlot, ServiceSpec, Task, TaskSpec,
+        TaskState,
+    },
+};
+use hoist_scheduler::SchedulerSnapshot;
+use hoist_store::{StoreError, Tables, Tx};
+
+use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
+use crate::{
+    placement::{AffinityResolver, NodeAffinity},
+    protocol_version,
+    tasks::{PredecessorState, awaits_queue, predecessor},
+};
+
+/// Only those with the daemon's rights can create services.
+const DEFAULT_USER: &str = "root";
+
+/// Refuses a service whose replicas the queue could never start. One that asks for the same as `before` is accepted.
+pub(crate) fn check_service(
+    tx: &Tx<'_>,
+    service: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Result<(), JobRequestError> {
+    let Some(settings) = &service.task.queue else { return Ok(()) };
+    let refuse = |why: &str| JobRequestError::invalid(format!("service {}: x-hoist-queue: {why}", service.name));
+    protocol_version::require(tx, Protocol::SESSIONS, "a service with x-hoist-queue")
+        .map_err(JobRequestError::Precondition)?;
+    let (user, mut spec) = request(tx, &service.task);
+    if before
+        .is_some_and(|before| before.task.queue.is_some() && is_same_request(&request(tx, &before.task), &user, &spec))
+    {
+        return Ok(());
+    }
+    if check::devices(&mut spec).is_err() {
+        return Err(refuse("a replica needs a number of devices instead of all, as in gpus: [{count: 1}]"));
+    }
+    if let Some(rules) = tx.queue().map(|queue| &queue.spec) {
+        let is_known = spec.project.as_ref().is_none_or(|project| rules.projects.contains_key(project));
+        // Root may charge any project that exists.
+        if settings.user.is_some() || !is_known {
+            site::choose_project(rules, &mut spec, &user).map_err(|error| refuse(&error.to_string()))?;
+        }
+    }
+    let mut view = QueuePassView::of(tx, tx.now(), Some(&spec));
+    let partition = view.partition(spec.partition.as_deref()).map_err(|why| refuse(&why))?;
+    check::admit(&view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;
+    view.why_unsatisfiable(tx, &spec, &user).map_or(Ok(()), |never| Err(refuse(&never.reason)))
+}
+
+/// Returns the user who is charged for a task, and its request to the queue.
+fn request(tables: &Tables, task: &TaskSpec) -> (String, JobSpec) {
+    let (settings, resources) = (task.queue.clone().unwrap_or_default(), &task.container.resources);
+    let rules = tables.queue().map(|queue| &queue.spec);
+    let mut spec = JobSpec {
+        project: settings.project,
+        // The same file works on a laptop, which has no partitions.
+        partition: settings.partition.filter(|_| rules.is_some_and(|rules| !rules.partitions.is_empty())),
+        priority: settings.priority,
+        container: ContainerSpec { image: task.container.image.clone(), ..ContainerSpec::default() },
+        tasks: 1,
+        each: JobResources {
+            nano_cpus: resources.reserved_nano_cpus.unwrap_or(0),
+            memory: resources.reserved_memory.unwrap_or(0),
+            requests: resources.all_requests(),
+            ..JobResources::default()
+        },
+        constraints: task.placement.constraints.clone(),
+        image: task.image.clone(),
+        registry_auth: task.registry_auth.clone(),
+        ..JobSpec::default()
+    };
+    if let Some((rules, user)) = rules.zip(settings.user.as_ref()) {
+        // This adds the user's default project. Membership was checked when the service was written.
+        let _ = site::choose_project(rules, &mut spec, user);
+    }
+    (settings.user.unwrap_or_else(|| DEFAULT_USER.to_owned()), spec)
+}
+
+fn is_same_request((own_user, own): &(String, JobSpec), user: &str, other: &JobSpec) -> bool {
+    own_user == user
+        && (&own.each, &own.project, &own.partition, own.priority, &own.constraints)
+            == (&other.each, &other.project, &other.partition, other.priority, &other.constraints)
+}
+
+/// Returns whether a job requests what a task needs, for the same account.
+pub(crate) fn is_for(tables: &Tables, job: &Job, task: &Task) -> bool {
+    is_same_request(&request(tables, &task.spec), &job.user, &job.spec)
+}
+
+/// Adds a job for a task to the queue.
+pub(crate) fn submit(tx: &mut Tx<'_>, task: &Task) -> Result<Arc<Job>, StoreError> {
+    let (user, spec) = request(tx, &task.spec);
+    let replica = ReplicaSlot { service: task.service.clone(), slot: task.slot };
+    let job = Job {
+        id: JobId::random(),
+        meta: RecordMeta::default(),
+        number: next_numbers(tx, 0)?.0,
+        array: None,
+        user,
+        uid: None,
+        spec: Arc::new(JobSpec {
+            name: format!("{}.{}", task.service_name, task.slot),
+            replica: Some(replica),
+            ..spec
+        }),
+        status: JobStatus::default(),
+    };
+    tx.put(job.clone())?;
+    Ok(Arc::new(job))
+}
+
+/// Returns the tasks of a replica that are subject to the queue.
+pub(crate) fn tasks_of<'a>(tables: &'a Tables, replica: &'a ReplicaSlot) -> impl Iterator<Item = &'a Arc<Task>> {
+    tables.tasks_of(&replica.service).filter(|task| task.slot == replica.slot && task.spec.queue.is_some())
+}
+
+/// Returns the task of a replica that waits for a node.
+pub(crate) fn waiting_task<'a>(tables: &'a Tables, replica: &'a ReplicaSlot) -> Option<&'a Arc<Task>> {
+    tasks_of(tables, replica).find(|task| {
+        awaits_queue(task) && task.status.state == TaskState::Pending && task.desired <= TaskState::Running
+    })
+}
+
+/// Returns the nodes on which the scheduler would place a task if they had room for it. The queue does not know about
+/// volumes, ports and platforms.
+///
+/// # Errors
+/// Says why there is none.
+pub(crate) fn candidate_nodes(tables: &Tables, task: &Task) -> Result<BTreeSet<NodeId>, String> {
+    if !matches!(predecessor(tables, task), PredecessorState::NoObstacle) {
+        return Err("its last container may still be running".to_owned());
+    }
+    let bound_to = match AffinityResolver::default().find(tables, task) {
+        NodeAffinity::Anywhere | NodeAffinity::Rather(_) => None,
+        NodeAffinity::With { node, .. } => Some(vec![node]),
+        NodeAffinity::Data { nodes, .. } => Some(nodes),
+        NodeAffinity::Waits(why) | NodeAffinity::Nowhere(why) => return Err(why),
+    };
+    let mut modest = task.clone();
+    let resources = &mut Arc::make_mut(&mut modest.spec).container.resources;
+    (resources.reserved_nano_cpus, resources.reserved_memory) = (None, None);
+    resources.device_requests.clear();
+    resources.reserved_generic.clear();
+    let (mut nodes, mut why_not) = (BTreeSet::new(), "no node has its volumes".to_owned());
+    for node in tables.nodes().iter().filter(|node| bound_to.as_ref().is_none_or(|nodes| nodes.contains(&node.id))) {
+        let mut snapshot = SchedulerSnapshot::of_nodes([(**node).clone()]);
+        tables.tasks_on(&node.id).for_each(|other| _ = snapshot.apply_task_change(&other.id, Some(other)));
+        match snapshot.place(&modest) {
+            Ok(_) => _ = nodes.insert(node.id.clone()),
+            Err(why) => why_not = format!("node {}: {why}", node.display_name()),
+        }
+    }
+    if nodes.is_empty() { Err(why_not) } else { Ok(nodes) }
+}

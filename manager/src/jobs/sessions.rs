@@ -1,0 +1,125 @@
+//! The rules for interactive sessions, and where their files are.
+
+use std::sync::Arc;
+
+use hoist_proto::{
+    protocol::Protocol,
+    spec::{Job, JobRequest, JobSpec, MountKind, NodeState, QueueCaller},
+    unit::{format_bytes_binary, parse_bytes},
+};
+use hoist_store::Tables;
+
+use super::JobRequestError;
+use crate::{
+    protocol_version,
+    tasks::{may_be_running, node_name},
+};
+
+const DEFAULT_MAX_SESSIONS: u32 = 10;
+const DEFAULT_MAX_STORED_BYTES: u64 = 50 << 30;
+/// The name is also the container's host name.
+const MAX_NAME_BYTES: usize = 63;
+
+/// Refuses the settings of jobs that a session cannot have.
+pub(super) fn check(tables: &Tables, spec: &JobSpec) -> Result<(), JobRequestError> {
+    if spec.session.is_none() {
+        return Ok(());
+    }
+    protocol_version::require(tables, Protocol::SESSIONS, "a session").map_err(JobRequestError::Precondition)?;
+    // OpenSSH converts host names to lower case.
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    let name = &spec.name;
+    if name.len() > MAX_NAME_BYTES || !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.bytes().all(is_plain)
+    {
+        return Err(JobRequestError::invalid(format!(
+            "invalid session name {name:?}: expected a lower-case letter, then such letters, digits, - and _, up to \
+             {MAX_NAME_BYTES} in all"
+        )));
+    }
+    let mut mounts = spec.container.mounts.iter();
+    let unsupported = [
+        (spec.tasks > 1, "several tasks"),
+        (spec.batch.is_some(), "a script"),
+        (spec.checkpoint.is_some(), "a checkpoint"),
+        (spec.deadline.is_some(), "a deadline"),
+        (!spec.depends.is_empty() || spec.singleton, "dependencies"),
+        (mounts.any(|mount| mount.kind == MountKind::Volume && mount.source.is_none()), "an anonymous volume"),
+    ];
+    match unsupported.into_iter().find(|(is_given, _)| *is_given) {
+        Some((_, what)) => Err(JobRequestError::invalid(format!("a session cannot have {what}"))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a new session that its user may not have.
+pub(super) fn admit(tables: &Tables, caller: &QueueCaller, request: &JobRequest) -> Result<(), JobRequestError> {
+    if request.spec.session.is_none() {
+        return Ok(());
+    }
+    if request.array.is_some() || request.user.is_some() || caller.job.is_some() {
+        return Err(JobRequestError::invalid(
+            "a session cannot be an array, be for another user, or be created by a job",
+        ));
+    }
+    let (user, name) = (&caller.user, &request.spec.name);
+    if of_user(tables, user).any(|job| job.spec.name == *name) {
+        return Err(JobRequestError::Precondition(format!(
+            "session {name} already exists: connect with ssh {name}.hoist, or remove it with hoist session rm {name}"
+        )));
+    }
+    let most = tables.queue().and_then(|queue| queue.spec.user(user).sessions).unwrap_or(DEFAULT_MAX_SESSIONS);
+    if of_user(tables, user).count() >= most as usize {
+        return Err(JobRequestError::Forbidden(format!(
+            "user {user} may have {most} sessions at most, including stopped ones: remove one with hoist session rm"
+        )));
+    }
+    match why_over_limit(tables, user) {
+        Some(why) => Err(JobRequestError::Forbidden(format!("{why}: delete files in them, or use hoist session rm"))),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn of_user<'a>(tables: &'a Tables, user: &'a str) -> impl Iterator<Item = &'a Arc<Job>> {
+    tables.jobs().iter().filter(move |job| job.spec.session.is_some() && job.user == user)
+}
+
+/// Returns how many bytes all sessions of a user may keep.
+pub(crate) fn max_stored_bytes(tables: &Tables, user: &str) -> u64 {
+    let size = tables.queue().and_then(|queue| queue.spec.user(user).session_files);
+    size.and_then(|size| parse_bytes(&size).ok()).unwrap_or(DEFAULT_MAX_STORED_BYTES)
+}
+
+/// Describes by how much a user's sessions exceed their limit, if they do.
+pub(crate) fn why_over_limit(tables: &Tables, user: &str) -> Option<String> {
+    let stored: u64 = of_user(tables, user).filter_map(|job| Some(job.status.files.as_ref()?.bytes)).sum();
+    let most = max_stored_bytes(tables, user);
+    (stored > most).then(|| {
+        let [stored, most] = [stored, most].map(format_bytes_binary);
+        format!("the sessions of user {user} keep {stored} of files, and the limit is {most}")
+    })
+}
+
+/// Returns why a session's files can never be read again. It then does not start, as an empty one would hide the loss.
+pub(crate) fn why_files_are_lost(tables: &Tables, job: &Job) -> Option<String> {
+    let files = job.status.files.as_ref()?;
+    let what = if tables.nodes().get(&files.node).is_none() {
+        "node"
+    } else if tables.tasks_of(&files.service).all(|task| task.status.container_id.as_ref() != Some(&files.container)) {
+        "container"
+    } else {
+        return None;
+    };
+    Some(format!("the {what} with its files was removed; to start afresh, remove the session and create it again"))
+}
+
+/// Returns why a session's files cannot be read now.
+pub(crate) fn why_files_are_unavailable(tables: &Tables, job: &Job) -> Option<String> {
+    let files = job.status.files.as_ref()?;
+    why_files_are_lost(tables, job).or_else(|| {
+        if tables.nodes().get(&files.node)?.status.state != NodeState::Ready {
+            return Some(format!("its files are on node {}, which is down", node_name(tables, &files.node)));
+        }
+        let is_running = tables.tasks_of(&files.service).any(|task| may_be_running(tables, task));
+        is_running.then(|| "its last container is being stopped".to_owned())
+    })
+}

@@ -1,0 +1,135 @@
+#![allow(clippy::unwrap_used)]
+//! Services whose replicas get their devices from the queue.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use hoist_proto::spec::{AccountSpec, JobSpec, NodeState, PartitionSpec, QueueSpec, TaskState};
+use hoist_scheduler::holds_devices;
+
+use super::tests::{JobQueueFixture, caller, job};
+use crate::testing::exited;
+
+fn service(image: &str, replicas: u32) -> String {
+    format!(
+        "services: {{llm: {{image: {image}, gpus: [{{count: 1}}], x-hoist-queue: {{priority: 8, project: vision}},
+            deploy: {{replicas: {replicas}, restart_policy: {{condition: on-failure}}}}}}}}"
+    )
+}
+
+impl JobQueueFixture {
+    async fn up(&self, yaml: &str) {
+        self.world.up(yaml).await;
+        self.run().await;
+        self.world.store.view(|tables| {
+            let tasks = tables.tasks().iter().filter(|task| holds_devices(task));
+            let given: Vec<_> = tasks.flat_map(|task| task.devices.iter().map(|one| (&task.node, &one.name))).collect();
+            assert_eq!(given.iter().collect::<BTreeSet<_>>().len(), given.len(), "{given:?}");
+        });
+    }
+
+    async fn set_partition(&self, partition: PartitionSpec) {
+        let partitions = vec![PartitionSpec { name: "day".into(), ..partition }];
+        self.control.set_queue_spec(caller("root"), QueueSpec { partitions, ..QueueSpec::default() }).await.unwrap();
+    }
+
+    /// Returns the number, name and state of the jobs that have not ended.
+    fn open(&self) -> Vec<String> {
+        let lines = self.text().lines().map(|line| line.split(" (").next().unwrap().to_owned()).collect::<Vec<_>>();
+        lines.into_iter().filter(|line| line.ends_with("running") || line.ends_with("pending")).collect()
+    }
+
+    fn serving(&self) -> usize {
+        self.world.store.view(|tables| {
+            tables.tasks().iter().filter(|task| task.spec.queue.is_some() && task.status.is_serving()).count()
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_replica_waits_its_turn_and_keeps_its_device_through_updates_and_crashes() {
+    let lab = JobQueueFixture::new(1, 1).await;
+    lab.submit("ann", job("first", 1)).await;
+    lab.run().await;
+    lab.submit("ann", job("second", 1)).await;
+    lab.up(&service("one", 1)).await;
+    assert_eq!(lab.open(), ["1 first running", "2 second pending", "3 demo_llm.1 pending"]);
+    lab.finish("1", 0).await;
+    let holding = ["2 second pending", "3 demo_llm.1 running"];
+    assert_eq!((lab.open(), lab.serving()), (holding.map(String::from).into(), 1));
+
+    lab.up(&service("two", 1)).await;
+    assert_eq!((lab.open(), lab.serving()), (holding.map(String::from).into(), 1));
+    let now = lab.world.store.clock().now();
+    lab.world.agent(|task| (task.status.state == TaskState::Running).then(|| exited(task, 1, now))).await;
+    lab.run().await;
+    lab.world.clock.advance(Duration::from_secs(3600));
+    lab.run().await;
+    assert_eq!((lab.open(), lab.serving()), (holding.map(String::from).into(), 1));
+
+    lab.up(&service("two", 0)).await;
+    assert_eq!(lab.open(), ["2 second running"]);
+    let usage = lab.control.usage(&caller("root"));
+    let charged = usage.iter().find(|row| row.project.as_deref() == Some("vision")).unwrap();
+    assert_eq!((charged.user.as_str(), charged.device_millis / 60_000), ("root", 60));
+}
+
+#[tokio::test]
+async fn a_replica_preempts_one_job_after_its_minimum_time_however_old_it_is() {
+    let lab = JobQueueFixture::new(1, 2).await;
+    lab.set_partition(PartitionSpec { preempt: true, min_run_minutes: Some(10), ..PartitionSpec::default() }).await;
+    for name in ["a", "b"] {
+        lab.submit("ann", job(name, 1)).await;
+    }
+    lab.run().await;
+    lab.up(&service("one", 1)).await;
+    assert_eq!(lab.open(), ["1 a running", "2 b running", "3 demo_llm.1 pending"]);
+    lab.up(&service("one", 0)).await;
+
+    // By their age, the jobs would now be ahead of the replica.
+    lab.world.clock.advance(Duration::from_secs(20 * 24 * 3600));
+    lab.up(&service("one", 1)).await;
+    assert_eq!(lab.open(), ["1 a pending", "2 b running", "4 demo_llm.1 running"]);
+    assert_eq!(lab.serving(), 1);
+
+    // A replica makes way too.
+    lab.world.clock.advance(Duration::from_secs(600));
+    lab.submit("root", JobSpec { priority: 9, ..job("urgent", 2) }).await;
+    lab.run().await;
+    assert_eq!(lab.open(), ["1 a pending", "2 b pending", "5 urgent running", "6 demo_llm.1 pending"]);
+    assert_eq!(lab.serving(), 0);
+    lab.finish("5", 0).await;
+    assert_eq!(lab.serving(), 1);
+}
+
+#[tokio::test]
+async fn replicas_count_in_quotas_and_leave_a_node_that_is_down() {
+    let lab = JobQueueFixture::new(2, 2).await;
+    let projects = [("vision".to_owned(), AccountSpec { devices: Some(2), ..AccountSpec::default() })].into();
+    lab.control.set_queue_spec(caller("root"), QueueSpec { projects, ..QueueSpec::default() }).await.unwrap();
+    lab.up(&service("one", 3)).await;
+    assert_eq!(lab.open(), ["1 demo_llm.1 running", "2 demo_llm.2 running", "3 demo_llm.3 pending"]);
+    lab.up(&service("one", 1)).await;
+
+    let node = lab.get("1").status.nodes[0].clone();
+    let index = lab.world.store.view(|tables| tables.nodes().iter().position(|one| one.id == node).unwrap());
+    lab.node(index, NodeState::Down).await;
+    lab.run().await;
+    assert_eq!(lab.open(), ["4 demo_llm.1 running"]);
+    assert_ne!(lab.get("4").status.nodes, [node]);
+    lab.node(index, NodeState::Ready).await;
+    lab.run().await;
+    assert_eq!((lab.open().len(), lab.serving()), (1, 1));
+}
+
+#[tokio::test]
+async fn replicas_only_get_nodes_that_the_scheduler_accepts() {
+    let lab = JobQueueFixture::new(2, 4).await;
+    let yaml = "services: {llm: {image: one, gpus: [{count: 1}], x-hoist-queue: {},
+        deploy: {replicas: 3, placement: {max_replicas_per_node: 1}}}}";
+    lab.up(yaml).await;
+    for _ in 0..2 {
+        lab.world.clock.advance(Duration::from_secs(3));
+        lab.run().await;
+    }
+    assert_eq!((lab.serving(), lab.text().matches(" pending (node ").count()), (2, 1), "{}", lab.text());
+}

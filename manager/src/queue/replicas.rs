@@ -1,0 +1,204 @@
+//! Keeps a job in the queue for each replica of a service with `x-hoist-queue`.
+//!
+//! The orchestrator creates and replaces the tasks as for any service, but the scheduler leaves them alone until they
+//! have a node, which they get from their job. The job belongs to the slot: a replica that is restarted or updated keeps
+//! its devices, and does not lose them to a job that is waiting.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use hoist_proto::{
+    id::NodeId,
+    spec::{
+        AssignedDevice, FailedStarts, Job, JobState, ReplicaAllocation, ReplicaSlot, Service, ServiceLifecycle,
+        ServiceMode, Task, TaskState,
+    },
+};
+use hoist_scheduler::faulty_device;
+use hoist_store::{StoreError, Tables, Tx};
+
+use crate::{
+    device_use::DeviceUsageTracker,
+    jobs::{AttemptOutcome, close, close_with_usage, count, replicas},
+    marks::QUEUED_MESSAGE,
+    tasks::{RestartVerdict, is_lost, saturating_add_time, verdict},
+};
+
+/// The pause before a replica that the scheduler has refused gets another allocation.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns whether a service has tasks that are subject to the queue, or may have some from its last definition.
+pub(super) fn is_in_queue(service: &Service) -> bool {
+    service.previous.as_deref().into_iter().chain([&service.spec]).any(|spec| spec.task.queue.is_some())
+}
+
+/// Brings the jobs of all replicas in line with their tasks.
+pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), StoreError> {
+    let mut slots: BTreeMap<ReplicaSlot, Option<Arc<Job>>> = BTreeMap::new();
+    for service in tx.services().iter().filter(|service| is_in_queue(service)) {
+        let tasks = tx.tasks_of(&service.id).filter(|task| task.spec.queue.is_some());
+        slots.extend(tasks.map(|task| (ReplicaSlot { service: service.id.clone(), slot: task.slot }, None)));
+    }
+    for job in open_jobs(tx) {
+        slots.extend(job.spec.replica.clone().map(|replica| (replica, Some(job.clone()))));
+    }
+    for (replica, job) in slots {
+        match job {
+            Some(job) if job.status.state == JobState::Running => {
+                if !settle_running(tx, &job, &replica, uses)? {
+                    release(tx, &job, uses)?;
+                    settle_waiting(tx, None, &replica)?;
+                }
+            }
+            job => settle_waiting(tx, job, &replica)?,
+        }
+    }
+    Ok(())
+}
+
+fn open_jobs(tables: &Tables) -> impl Iterator<Item = &Arc<Job>> {
+    tables.jobs().iter().filter(|job| !job.status.state.is_final() && job.spec.replica.is_some())
+}
+
+/// Whether a task uses the node that it was given, or is about to.
+fn holds_node(tables: &Tables, task: &Task) -> bool {
+    let is_withdrawn = task.desired > TaskState::Running && task.status.state <= TaskState::Pending;
+    task.node.is_some() && !task.status.state.is_final() && !is_withdrawn && !is_lost(tables, task)
+}
+
+/// Gives a replica without an allocation a job if it needs one, and ends one that it no longer needs.
+fn settle_waiting(tx: &mut Tx<'_>, job: Option<Arc<Job>>, replica: &ReplicaSlot) -> Result<(), StoreError> {
+    // A task runs without an allocation if its node has come back, or if its container was started by hand.
+    let running =
+        replicas::tasks_of(tx, replica).find(|task| task.desired <= TaskState::Running && holds_node(tx, task));
+    let task = running.or_else(|| replicas::waiting_task(tx, replica)).cloned();
+    let job = match job {
+        Some(job) if task.as_ref().is_none_or(|task| !replicas::is_for(tx, &job, task)) => {
+            close(tx, &job, JobState::Cancelled, "the replica no longer needs it".into(), None, tx.now())?;
+            None
+        }
+        job => job,
+    };
+    let Some(task) = task else { return Ok(()) };
+    let job = job.map_or_else(|| replicas::submit(tx, &task), Ok)?;
+    task.node.as_ref().map_or(Ok(()), |node| allocate(tx, &job, &task, node, task.devices.clone()))
+}
+
+/// Passes an allocation on to the replica's next task, or stops its task. Returns whether it is still needed.
+fn settle_running(
+    tx: &mut Tx<'_>,
+    job: &Arc<Job>,
+    replica: &ReplicaSlot,
+    uses: &DeviceUsageTracker,
+) -> Result<bool, StoreError> {
+    let Some((allocation, node)) = job.status.allocation.as_ref().zip(job.status.nodes.first()) else {
+        return Ok(false);
+    };
+    let is_leaving = job.status.leaving.is_some();
+    if let Some(task) = tx.tasks().get(&allocation.task).filter(|task| holds_node(tx, task)).cloned() {
+        if is_leaving && task.desired <= TaskState::Running {
+            // The orchestrator then creates a successor, which waits in the queue.
+            tx.modify::<Task>(&task.id, |task| task.desired = TaskState::Shutdown)?;
+        } else if let Some(why) = task.status.error.clone().filter(|_| task.status.state == TaskState::Pending) {
+            withdraw(tx, job, &task, why)?;
+        } else if task.devices != allocation.devices {
+            // The scheduler has replaced a device that was no longer free.
+            let allocation = ReplicaAllocation { devices: task.devices.clone(), task: task.id.clone() };
+            tx.modify::<Job>(&job.id, |job| job.status.allocation = Some(Box::new(allocation)))?;
+        }
+        return Ok(tx.tasks().get(&task.id).is_some_and(|task| task.node.is_none() || holds_node(tx, task)));
+    }
+    let Some(task) = replicas::waiting_task(tx, replica).cloned() else {
+        return Ok(!is_leaving && expects_task(tx, replica));
+    };
+    let placed = Task { node: Some(node.clone()), devices: allocation.devices.clone(), ..Task::clone(&task) };
+    let is_usable = !is_leaving
+        && replicas::is_for(tx, job, &task)
+        && replicas::candidate_nodes(tx, &task).is_ok_and(|nodes| nodes.contains(node))
+        && tx.nodes().get(node).is_some_and(|node| faulty_device(&placed, node).is_none());
+    if is_usable {
+        let used = uses.total_usage(&allocation.task);
+        tx.modify::<Job>(&job.id, |job| {
+            job.status.used.add(&used);
+            job.status.allocation.iter_mut().for_each(|allocation| allocation.task = task.id.clone());
+        })?;
+        tx.put(placed)?;
+    }
+    Ok(is_usable)
+}
+
+/// Whether the orchestrator is about to give the replica another task.
+fn expects_task(tables: &Tables, replica: &ReplicaSlot) -> bool {
+    let Some(service) = tables.services().get(&replica.service) else { return false };
+    let is_replaced = |task: &Task| match task.status.state {
+        TaskState::New => true,
+        // Its successor should try another node.
+        TaskState::Rejected => false,
+        state => state.is_final() && verdict(service, task) != RestartVerdict::Leave,
+    };
+    service.spec.lifecycle == ServiceLifecycle::Running
+        && service.spec.task.queue.is_some()
+        && matches!(service.spec.mode, ServiceMode::Replicated { replicas } if replica.slot <= replicas)
+        && replicas::tasks_of(tables, replica).all(|task| task.desired > TaskState::Running || is_replaced(task))
+}
+
+/// Starts the job of a replica, and gives its task the node and the devices that the queue has chosen.
+pub(super) fn start(tx: &mut Tx<'_>, job: &Job, node: &NodeId, devices: Vec<AssignedDevice>) -> Result<(), StoreError> {
+    let task = job.spec.replica.as_ref().and_then(|replica| replicas::waiting_task(tx, replica)).cloned();
+    let Some(task) = task else { return Ok(()) };
+    tx.modify::<Task>(&task.id, |task| (task.node, task.devices) = (Some(node.clone()), devices.clone()))?;
+    allocate(tx, job, &task, node, devices)
+}
+
+fn allocate(
+    tx: &mut Tx<'_>,
+    job: &Job,
+    task: &Task,
+    node: &NodeId,
+    devices: Vec<AssignedDevice>,
+) -> Result<(), StoreError> {
+    let now = tx.now();
+    tx.modify::<Job>(&job.id, |job| {
+        let status = &mut job.status;
+        (status.state, status.started, status.attempts) = (JobState::Running, Some(now), status.attempts + 1);
+        (status.reason, status.wait_cause, status.expected) = (String::new(), None, None);
+        status.nodes = vec![node.clone()];
+        status.allocation = Some(Box::new(ReplicaAllocation { devices, task: task.id.clone() }));
+    })
+}
+
+/// Takes a task off a node on which the scheduler has refused it, and lets its job wait again.
+fn withdraw(tx: &mut Tx<'_>, job: &Job, task: &Task, why: String) -> Result<(), StoreError> {
+    let now = tx.now();
+    tx.modify::<Task>(&task.id, |task| (task.node, task.devices, task.status.error) = (None, Vec::new(), None))?;
+    count(tx, job, now, job.status.used, false)?;
+    tx.modify::<Job>(&job.id, |job| {
+        let status = &mut job.status;
+        let count = status.failed_starts.map_or(1, |failed| failed.count.saturating_add(1));
+        status.failed_starts = Some(FailedStarts { count, retry_at: saturating_add_time(now, RETRY_PAUSE) });
+        (status.state, status.started, status.allocation, status.before) = (JobState::Pending, None, None, why);
+        status.used = Default::default();
+        status.nodes.clear();
+    })
+}
+
+/// Ends the job of a replica, and charges its account.
+fn release(tx: &mut Tx<'_>, job: &Arc<Job>, uses: &DeviceUsageTracker) -> Result<(), StoreError> {
+    let mut used = job.status.used;
+    job.status.allocation.iter().for_each(|allocation| used.add(&uses.total_usage(&allocation.task)));
+    tx.modify::<Job>(&job.id, |job| job.status.used = used)?;
+    let outcome = AttemptOutcome { into: JobState::Completed, code: None, reason: job.status.reason.clone(), used };
+    close_with_usage(tx, job, outcome, tx.now())
+}
+
+/// Shows in the status of each waiting task why its job waits.
+pub(super) fn explain(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+    let message = |job: &Arc<Job>| {
+        let task = replicas::waiting_task(tx, job.spec.replica.as_ref()?)?;
+        let message = format!("{QUEUED_MESSAGE} as job {}: {}", job.number, job.status.reason);
+        (job.status.state == JobState::Pending && *task.status.message != *message).then(|| (task.id.clone(), message))
+    };
+    let messages: Vec<_> = open_jobs(tx).filter_map(message).collect();
+    messages
+        .into_iter()
+        .try_for_each(|(id, message)| tx.modify::<Task>(&id, |task| task.status.message = message.into()))
+}
