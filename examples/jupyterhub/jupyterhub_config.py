@@ -20,6 +20,8 @@ c.JupyterHub.hub_ip = "0.0.0.0"
 c.JupyterHub.hub_connect_ip = socket.gethostname()
 
 c.SlurmSpawner.exec_prefix = "runuser --preserve-environment -u {username} --"
+# sbatch and the job get only these variables of the hub's. PATH has to lead to Hoist's sbatch and to batchspawner.
+c.SlurmSpawner.env_keep = ["PATH", "LANG", "HOIST_HOST"]
 c.SlurmSpawner.req_gres = "gpu:1"
 c.SlurmSpawner.req_runtime = "1:00:00"
 # The job may have to wait for a GPU.

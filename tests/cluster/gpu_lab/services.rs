@@ -11,7 +11,7 @@ const OVERRIDE: &str = "services:
     image: busybox
     command: /bin/sh -c '/bin/ln -s usr/lib usr/lib64 /; exec /usr/bin/python3 /serve.py'
     volumes: ['/usr:/usr:ro']
-    x-hoist-route: { wait: '${WAIT:-2m}' }
+    x-hoist-route: { host: model.localhost, port: 8000, wait: '${WAIT:-2m}' }
 ";
 const CURL: &str = "curl -sS --resolve model.localhost:80:127.0.0.1 'http://model.localhost/?x=4'";
 
@@ -21,7 +21,8 @@ fn a_request_preempts_one_job_and_the_idle_service_returns_its_gpu() {
     let work = lab.site.path().join("work");
     lab.root(&format!("cp {}/examples/model-server/* .", env!("CARGO_MANIFEST_DIR"))).ok();
     fs::write(work.join("compose.override.yaml"), OVERRIDE).unwrap();
-    assert!(lab.root("hoist up -d").fails(1).contains("no such partition: \"day\""));
+    let told = lab.root("hoist up -d").fails(1);
+    assert!(told.contains("no such partition: \"day\""), "{told}");
     lab.root("hoist queue rules rules.yaml; IDLE=4s WAIT=2s hoist up -d --wait").ok();
     let replicas = || lab.root("hoist service ls --filter name=model_llm --format '{{.Replicas}}'").stdout;
     assert!(wait_until(|| replicas() == "0/0\n"));
@@ -53,7 +54,7 @@ fn a_request_preempts_one_job_and_the_idle_service_returns_its_gpu() {
     // One request takes the GPU of exactly one job, which continues afterwards.
     let answer = lab.root(&format!("{CURL}; hoist gpu ls --format json")).ok();
     assert!(answer.starts_with("{\"y\": 14.0}\n"), "{answer}");
-    assert_eq!((answer.matches("job-2-").count(), answer.matches("model-llm-1").count()), (3, 1), "{answer}");
+    assert_eq!((answer.matches("of ann").count(), answer.matches("model-llm-1").count()), (3, 1), "{answer}");
     assert!(wait_until(|| attempts() == (4, 6)), "{}", jobs());
     assert_eq!(replicas(), "0/0\n");
     assert!(lab.root("hoist usage --by project,user --format '{{.Account}}'").ok().contains("vision"));
