@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hoist_proto::spec::{JobSpec, JobState, SessionSpec, SessionState};
+use hoist_proto::spec::{JobSpec, JobState, SessionSpec, SessionState, Task, TaskStatus};
 
 use super::tests::{JobQueueFixture, caller, job};
 use crate::control::{SessionStep, StartingSession};
@@ -12,6 +12,11 @@ impl JobQueueFixture {
     /// Runs the loops until the session's new container is waiting for its files.
     async fn starting(&self) -> StartingSession {
         self.run().await;
+        let create_container = |task: &Task| {
+            let container_id = Some(format!("container-{}", task.id));
+            task.status.container_id.is_none().then(|| TaskStatus { container_id, ..task.status.clone() })
+        };
+        self.world.agent(create_container).await;
         let id = self.get("1").id;
         if let SessionStep::Measure { files, .. } = self.control.session_step(&id) {
             self.control.record_session_size(&id, &files.container, 5, true).await.unwrap();

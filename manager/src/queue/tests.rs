@@ -54,6 +54,7 @@ impl JobQueueFixture {
                     tx.modify::<Node>(&id, |node| {
                         node.description.nano_cpus = 64_000_000_000;
                         node.description.memory = 1 << 40;
+                        node.description.protocol = hoist_proto::protocol::Protocol::NEWEST;
                         node.description.generic_resources.insert("gpu".into(), gpus);
                         node.description.devices = vec![gpus_of("lab.example/gpu", gpus)];
                     })?;
