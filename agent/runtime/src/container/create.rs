@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::record::{OciContainerRecord, OciContainerStatus, START_SOCKET, put};
 use super::{Error, OciContainerRuntime, cgroup_path, check_id, foreground, io_error};
-use crate::launch::parent::{self, OciLaunchOptions};
+use crate::launch::parent::{self, ExtraLaunchOptions};
 use crate::launch::plan::ContainerPlan;
 use crate::launch::wire::{ChildMessage, LaunchChannel};
 use crate::launch::{LaunchError, LaunchOptions, LaunchedProcess, Rootfs};
@@ -84,7 +84,7 @@ impl OciContainerRuntime {
             other => other.map_err(|error| io_error(format!("make {}", dir.display()))(error.into()))?,
         }
         let mut new = DirectoryRollback(Some(dir.clone()));
-        let extra = OciLaunchOptions {
+        let extra = ExtraLaunchOptions {
             hold: if hold {
                 Some(listen(&dir).map_err(io_error(format!("listen in {}", dir.display())))?)
             } else {
@@ -92,6 +92,7 @@ impl OciContainerRuntime {
             },
             keyring: !options.no_new_keyring,
             enter: if options.no_pivot { RootSwitchMethod::Move } else { RootSwitchMethod::Pivot },
+            template: None,
         };
         let launch = LaunchOptions {
             id,

@@ -28,7 +28,7 @@ use crate::mounts::{cgroupfs, dev, inroot, paths, root};
 use crate::process::{ProcessPlan, apply, environment, lsm};
 use crate::procfs::Procfs;
 use crate::seccomp::SeccompFilter;
-use crate::{hooks, rootless, sys};
+use crate::{hooks, mounts::template::MountTemplate, rootless, sys};
 
 /// Everything that the container's process needs, prepared before the fork.
 pub(crate) struct ContainerChildContext<'a> {
@@ -37,6 +37,8 @@ pub(crate) struct ContainerChildContext<'a> {
     pub bundle: &'a Path,
     /// The directory in the mount namespace where the root is attached.
     pub place: PathBuf,
+    /// Set if the process is forked without a new mount namespace, and copies this one.
+    pub template: Option<MountTemplate>,
     pub sources: MountSources,
     pub prepared: Vec<PreparedMount>,
     pub stdio: ContainerStdio,
@@ -206,6 +208,7 @@ fn enter_namespaces(child: &mut ContainerChildContext<'_>) -> Result<(), StepErr
     for (kind, fd) in child.join.drain(..) {
         sys::setns(fd.as_fd(), kind).step_with(|| format!("join the {} namespace", namespace_name(kind)))?;
     }
+    child.template.take().map(MountTemplate::enter_copy).transpose()?;
     if child.plan.namespaces.creates(CLONE_NEWCGROUP) {
         // The new namespace's root is the cgroup that the process is in now.
         sys::unshare(CLONE_NEWCGROUP).step("create a cgroup namespace")?;

@@ -147,7 +147,7 @@ pub struct ExecIntoOptions<'a> {
 /// # Errors
 /// See [`LaunchError`], which also provides the exit code for a command line.
 pub fn launch(launch: LaunchOptions<'_>) -> Result<LaunchedProcess, LaunchError> {
-    parent::start(launch, parent::OciLaunchOptions::default())
+    parent::start(launch, parent::ExtraLaunchOptions::default())
 }
 
 /// Starts an additional process in a running container. Returns once `execve` has succeeded.

@@ -22,23 +22,25 @@ use crate::mounts::root::RootSwitchMethod;
 use crate::mounts::source::{MountSources, open_binds, open_root};
 use crate::mounts::{idmap, plan::MountPlan};
 use crate::process::lsm;
-use crate::{hooks, sys};
+use crate::{hooks, mounts::template::MountTemplate, sys};
 
 const CLONE_PARENT: u64 = libc::CLONE_PARENT as u64;
 
-/// Options that only the OCI command line uses.
+/// Options that only the OCI command line and the supervisor use.
 #[derive(Debug)]
-pub(crate) struct OciLaunchOptions {
+pub(crate) struct ExtraLaunchOptions {
     /// A listening socket: the command waits until a client connects.
     pub hold: Option<OwnedFd>,
     /// Whether the container gets its own session keyring.
     pub keyring: bool,
     pub enter: RootSwitchMethod,
+    /// The namespace that is copied instead of the caller's, if it suits the container.
+    pub template: Option<MountTemplate>,
 }
 
-impl Default for OciLaunchOptions {
+impl Default for ExtraLaunchOptions {
     fn default() -> Self {
-        Self { hold: None, keyring: true, enter: RootSwitchMethod::Pivot }
+        Self { hold: None, keyring: true, enter: RootSwitchMethod::Pivot, template: None }
     }
 }
 
@@ -71,7 +73,7 @@ pub(crate) fn cgroup_error(error: CgroupError) -> LaunchError {
 }
 
 /// See [`super::launch`].
-pub(crate) fn start(launch: LaunchOptions<'_>, extra: OciLaunchOptions) -> Result<LaunchedProcess, LaunchError> {
+pub(crate) fn start(launch: LaunchOptions<'_>, extra: ExtraLaunchOptions) -> Result<LaunchedProcess, LaunchError> {
     let plan = ContainerPlan::new(launch.spec, launch.bundle)?;
     start_plan(launch, &plan, extra)
 }
@@ -79,7 +81,7 @@ pub(crate) fn start(launch: LaunchOptions<'_>, extra: OciLaunchOptions) -> Resul
 pub(crate) fn start_plan(
     launch: LaunchOptions<'_>,
     plan: &ContainerPlan,
-    extra: OciLaunchOptions,
+    extra: ExtraLaunchOptions,
 ) -> Result<LaunchedProcess, LaunchError> {
     if plan.process.is_none() && extra.hold.is_none() {
         return Err(LaunchError::Invalid("the configuration has no process".into()));
@@ -95,7 +97,7 @@ pub(crate) fn start_plan(
         super::Rootfs::Path(path) => Some(path.as_path()),
         _ => None,
     };
-    let place = root.unwrap_or(launch.bundle).to_owned();
+
     let label = plan.mount_label.as_deref();
     if label.is_some() && own_mounts && !Path::new("/sys/fs/selinux").is_dir() {
         return Err(StepError::invalid("linux.mountLabel: the kernel has no SELinux".into()).into());
@@ -114,13 +116,16 @@ pub(crate) fn start_plan(
         let owner = host_id(&plan.namespaces, plan.process.as_ref().map_or(0, |process| process.uid));
         cgroup::delegate(&entrance, owner).step("delegate the cgroup to the container's user")?;
     }
+    let template = extra.template.filter(|_| MountTemplate::suits(plan, &sources, own.layout()));
+    let place = if template.is_some() { Path::new(MountTemplate::MOUNT_POINT) } else { root.unwrap_or(launch.bundle) };
     let (wire, child_wire) = LaunchChannel::pair().step("create a socket pair")?;
     let mut borrowed = TemporaryNamespaces::enter(&plan.namespaces)?;
     let child = ContainerChildContext {
         id: launch.id,
         plan,
         bundle: launch.bundle,
-        place,
+        place: place.to_owned(),
+        template,
         sources,
         prepared: launch.mounts,
         stdio: launch.stdio,
@@ -164,7 +169,10 @@ fn fork<'a>(
 ) -> Result<(ContainerChildContext<'a>, i32, OwnedFd), LaunchError> {
     // The cgroup namespace is created inside, once the process is in its cgroup; the time namespace is entered by the
     // fork itself.
-    let flags = plan.namespaces.create & !(CLONE_NEWCGROUP | CLONE_NEWTIME);
+    let mut flags = plan.namespaces.create & !(CLONE_NEWCGROUP | CLONE_NEWTIME);
+    if child.template.is_some() {
+        flags &= !CLONE_NEWNS;
+    }
     if plan.namespaces.joins(CLONE_NEWUSER).is_none() {
         return fork_into(child, entrance, flags, |child| child::run(child)).map_err(Into::into);
     }

@@ -13,3 +13,4 @@ pub(crate) mod paths;
 pub(crate) mod plan;
 pub(crate) mod root;
 pub(crate) mod source;
+pub(crate) mod template;

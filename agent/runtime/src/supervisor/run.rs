@@ -22,7 +22,9 @@ use super::protocol::{
 use super::{EXIT_FILE, SPEC_FILE, SUPERVISOR_SOCKET, sender};
 use crate::cgroup::{Cgroup, CgroupPath};
 use crate::checkpoint::{RestoreOptions, restore};
-use crate::launch::{ContainerStdio, LaunchError, LaunchOptions, LaunchedProcess, Rootfs, launch};
+use crate::launch::parent::{self, ExtraLaunchOptions};
+use crate::launch::{ContainerStdio, LaunchError, LaunchOptions, LaunchedProcess, Rootfs};
+use crate::mounts::template::MountTemplate;
 
 /// How long a container runs before its supervisor returns memory that only the start needed.
 const HEAP_TRIM_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
@@ -30,7 +32,7 @@ const HEAP_TRIM_DELAY: std::time::Duration = std::time::Duration::from_millis(20
 const LOG_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Runs as the supervisor of one container, and returns when it has finished. See [`SupervisorStartRequest`] for `fds`.
-pub(super) fn supervise(request: SupervisorStartRequest, mut fds: Vec<OwnedFd>) {
+pub(super) fn supervise(request: SupervisorStartRequest, mut fds: Vec<OwnedFd>, template: Option<MountTemplate>) {
     if fds.is_empty() {
         return;
     }
@@ -63,7 +65,7 @@ pub(super) fn supervise(request: SupervisorStartRequest, mut fds: Vec<OwnedFd>) 
     };
     let other =
         request.runtime.as_ref().map(|runtime| ExternalRuntimeContainer::new(runtime, &request.id, &request.run_dir));
-    let (launched, cgroup, all_end) = match start(&request, other.as_ref(), &mut streaming) {
+    let (launched, cgroup, all_end) = match start(&request, other.as_ref(), template, &mut streaming) {
         Ok(started) => started,
         Err(error) => {
             let _ = std::fs::remove_file(SUPERVISOR_SOCKET);
@@ -140,6 +142,7 @@ fn watch_children() -> io::Result<()> {
 fn start(
     request: &SupervisorStartRequest,
     other: Option<&ExternalRuntimeContainer>,
+    template: Option<MountTemplate>,
     streaming: &mut StreamMultiplexer,
 ) -> Result<(LaunchedProcess, CgroupPath, bool), LaunchError> {
     let step = |what: &str| {
@@ -197,17 +200,20 @@ fn start(
                 },
             )?
         }
-        (None, None) => launch(LaunchOptions {
-            id: &request.id,
-            spec: &spec,
-            bundle: &request.bundle,
-            rootfs,
-            stdio,
-            cgroup: cgroup.clone(),
-            init: request.init,
-            mounts: Vec::new(),
-            pass_fds: Vec::new(),
-        })?,
+        (None, None) => {
+            let options = LaunchOptions {
+                id: &request.id,
+                spec: &spec,
+                bundle: &request.bundle,
+                rootfs,
+                stdio,
+                cgroup: cgroup.clone(),
+                init: request.init,
+                mounts: Vec::new(),
+                pass_fds: Vec::new(),
+            };
+            parent::start(options, ExtraLaunchOptions { template, ..ExtraLaunchOptions::default() })?
+        }
     };
     let connected = match (launched.terminal.take(), ours) {
         (Some(terminal), _) => streaming.set_terminal(terminal),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::protocol::{ReceivedMessage, SupervisorStartRequest, receive, send};
 use super::run;
+use crate::mounts::template::MountTemplate;
 
 /// The binary runs as the zygote if it was started under this name.
 const ZYGOTE_PROCESS_NAME: &str = "hoist-supervisor";
@@ -118,10 +119,11 @@ fn serve() -> i32 {
     }
     let socket = moved;
     let mut heir = Vec::new();
+    let mut template = create_mount_template();
     loop {
         match receive::<ZygoteRequest<SupervisorStartRequest>>(&socket) {
             Ok(Some(ReceivedMessage { message: ZygoteRequest::Start(request), fds })) => {
-                supervise(request, fds, &socket)
+                supervise(request, fds, &mut template, &socket)
             }
             Ok(Some(ReceivedMessage { message: ZygoteRequest::Prepare { filters, heir: given }, .. })) => {
                 heir = given;
@@ -170,14 +172,35 @@ fn prepare(filters: &[LinuxSeccomp]) {
     let _ = crate::cgroup::CgroupLayout::get();
 }
 
-fn supervise(request: SupervisorStartRequest, fds: Vec<OwnedFd>, zygote_socket: &OwnedFd) {
+/// Creates the template in a child process, because the zygote must stay in the host's mount namespace. Without a
+/// template, as on an initramfs, containers copy that namespace.
+fn create_mount_template() -> Option<MountTemplate> {
+    let (ours, theirs) =
+        rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).ok()?;
+    // SAFETY: this process has a single thread, so the child may do everything that the parent could.
+    if unsafe { libc::fork() } == 0 {
+        if let Ok(template) = MountTemplate::create() {
+            let _ = send(&theirs, &(), &[template.as_fd()]);
+        }
+        crate::sys::exit_now(0);
+    }
+    drop(theirs);
+    receive::<()>(&ours).ok()??.fds.pop().map(MountTemplate::from)
+}
+
+fn supervise(
+    request: SupervisorStartRequest,
+    fds: Vec<OwnedFd>,
+    template: &mut Option<MountTemplate>,
+    zygote_socket: &OwnedFd,
+) {
     // SAFETY: this process has a single thread, so the child may do everything that the parent could.
     let pid = unsafe { libc::fork() };
     match pid {
         0 => {
             // SAFETY: this is the child's copy of the descriptor; its owner is in a stack frame that never runs again.
             unsafe { libc::close(zygote_socket.as_raw_fd()) };
-            run::supervise(request, fds);
+            run::supervise(request, fds, template.take());
             // SAFETY: ends the process at once, without the zygote's destructors.
             unsafe { libc::_exit(0) }
         }
