@@ -43,6 +43,9 @@ const HOST_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum time between two checks, because a starting firewall makes many changes at once.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How many networks are removed in one change. Containers can start between two changes.
+const NETWORKS_PER_REMOVAL: usize = 100;
+
 /// Stops the task that checks the host's settings, and rootless outbound networking, when the last clone is dropped.
 struct BackgroundTaskGuard(AbortHandle, Option<JoinSet<()>>);
 
@@ -232,6 +235,20 @@ impl Networks {
     pub async fn remove(&self, name_or_id: &str) -> Result<Network, Error> {
         let name = name_or_id.to_owned();
         self.with(move |core| core.remove(&name)).await
+    }
+
+    /// Removes many networks much faster than [`remove`](Self::remove) would. Returns those that were removed; the
+    /// others are in use or no longer exist.
+    ///
+    /// # Errors
+    /// Fails if the kernel refuses to delete their bridges.
+    #[hoist_toolbox::boxed]
+    pub async fn remove_unused(&self, ids: &[String]) -> Result<Vec<Network>, Error> {
+        let mut removed = Vec::new();
+        for ids in ids.chunks(NETWORKS_PER_REMOVAL).map(<[String]>::to_vec) {
+            removed.extend(self.with(move |core| core.remove_unused(&ids)).await?);
+        }
+        Ok(removed)
     }
 
     /// Returns a network by name, id or unambiguous prefix of an id.

@@ -91,6 +91,9 @@ pub(crate) fn create_veth_pair(
     batch.add_veth(VethEnd { name: &outside, mac: None, mtu }, VethEnd { name, mac: None, mtu }, namespace);
     batch.no_automatic_ipv6(&outside);
     host.send(batch).map_err(|(_, refusal)| refusal)?;
+    // A bridge's port passes IPv6 packets without taking part in IPv6 itself. If it did, it would get a route, and the
+    // kernel walks all routes whenever a link changes. This only saves time, so it may fail, as it does without IPv6.
+    let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{outside}/disable_ipv6"), "1");
     let end =
         inside.link(name)?.ok_or_else(|| io::Error::other(format!("link {name} was removed after it was created")))?;
     Ok(VethPair { host: outside, inside: name.to_owned(), index: end.index })

@@ -287,18 +287,18 @@ pub async fn prune(
             deleted.push(network.spec.name.clone());
         }
     }
-    for network in state.engine.networks().list().await {
-        let wanted = !network.is_predefined()
+    let unused = state.engine.networks().list().await.into_iter().filter(|network| {
+        !network.is_predefined()
             && network.overlay.is_none()
             && filters.labels(&network.spec.labels)
             && until.is_none_or(|until| network.created < until)
             && !used.contains(&network.id)
-            && !used.contains(&network.spec.name);
-        // Keep a network that has come into use in the meantime.
-        if wanted && let Ok(network) = state.engine.networks().remove(&network.id).await {
-            publish(&state, "destroy", &network);
-            deleted.push(network.spec.name);
-        }
+            && !used.contains(&network.spec.name)
+    });
+    let unused: Vec<String> = unused.map(|network| network.id).collect();
+    for network in state.engine.networks().remove_unused(&unused).await? {
+        publish(&state, "destroy", &network);
+        deleted.push(network.spec.name);
     }
     let attributes = BTreeMap::from([("reclaimed".to_owned(), "0".to_owned())]);
     state.engine.events().publish("network", "prune", EventActor { id: String::new(), attributes });

@@ -11,6 +11,14 @@ use crate::model::{Endpoint, Network};
 use crate::netlink::NetlinkBatch;
 use crate::settings::BridgeSettings;
 
+/// When a network's bridge is deleted.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum BridgeDeletion {
+    Now,
+    /// The bridge is only put into this group of links, which the caller deletes.
+    WithGroup(u32),
+}
+
 /// Returns the text that marks a bridge as ours, so that it is recognised after a crash.
 pub(super) fn label(instance: &str, network: &str) -> String {
     format!("hoist:{instance}:{network}")
@@ -134,7 +142,12 @@ impl NetworkCore {
     }
 
     /// Removes the bridge, or only our addresses if the bridge existed before the network.
-    pub(super) fn remove_bridge(&mut self, network: &Network, settings: &BridgeSettings) -> Result<(), Error> {
+    pub(super) fn remove_bridge(
+        &mut self,
+        network: &Network,
+        settings: &BridgeSettings,
+        deletion: BridgeDeletion,
+    ) -> Result<(), Error> {
         let Some(name) = &network.bridge else { return Ok(()) };
         let action = format!("remove bridge {name}");
         if let Some(overlay) = network.overlay {
@@ -146,7 +159,10 @@ impl NetworkCore {
         let Some(link) = self.rtnl.link(name).map_err(refused(action.clone()))? else { return Ok(()) };
         let mut batch = NetlinkBatch::default();
         match &network.existing {
-            None => batch.delete_link(name),
+            None => match deletion {
+                BridgeDeletion::Now => batch.delete_link(name),
+                BridgeDeletion::WithGroup(group) => batch.set_group(name, group),
+            },
             Some(_) if !link.bridge => {}
             Some(before) => {
                 for (address, prefix) in bridge_addresses(network, settings) {

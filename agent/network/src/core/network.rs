@@ -3,12 +3,18 @@
 use std::collections::{HashMap, HashSet};
 
 use hoist_proto::spec::NetworkSpec;
+use nix::errno::Errno;
 
-use super::{ActiveNetwork, BridgeState, NetworkBackend, NetworkCore, bridge, refused, sysctl};
+use super::{
+    ActiveNetwork, BridgeState, NetworkBackend, NetworkCore,
+    bridge::{self, BridgeDeletion},
+    refused, sysctl,
+};
 use crate::error::{Error, short};
 use crate::ident;
 use crate::ipam::{self, AddressAllocator, UsedRoute, UsedSubnets};
 use crate::model::{Network, Overlay};
+use crate::netlink::NetlinkBatch;
 use crate::settings::BridgeSettings;
 use crate::subnet::Subnet;
 
@@ -103,7 +109,7 @@ impl NetworkCore {
                 Ok(network)
             }
             Err(error) => {
-                let _ = self.remove_bridge(&network, &settings);
+                let _ = self.remove_bridge(&network, &settings, BridgeDeletion::Now);
                 Err(error)
             }
         }
@@ -134,6 +140,27 @@ impl NetworkCore {
 
     /// Removes a network that is not in use.
     pub(crate) fn remove(&mut self, name_or_id: &str) -> Result<Network, Error> {
+        self.remove_with(name_or_id, BridgeDeletion::Now)
+    }
+
+    /// Removes those of the networks that can be removed, and returns them.
+    ///
+    /// Each request to delete links makes the kernel wait some 30 ms, so all bridges are deleted with one.
+    pub(crate) fn remove_unused(&mut self, ids: &[String]) -> Result<Vec<Network>, Error> {
+        // Administrators give their groups small numbers. The kernel reads the number as a positive `int`.
+        let group = 1 << 30 | ident::random_u32() >> 2;
+        let removed = ids.iter().filter_map(|id| self.remove_with(id, BridgeDeletion::WithGroup(group)).ok()).collect();
+        let mut batch = NetlinkBatch::default();
+        batch.delete_group(group);
+        match self.rtnl.send(batch) {
+            Err((_, refusal)) if refusal.errno != Errno::ENODEV => {
+                Err(refused("remove the networks' bridges")(refusal))
+            }
+            _ => Ok(removed),
+        }
+    }
+
+    fn remove_with(&mut self, name_or_id: &str, deletion: BridgeDeletion) -> Result<Network, Error> {
         let net = self.find(name_or_id)?;
         let network = net.network.clone();
         if network.is_predefined() {
@@ -168,7 +195,7 @@ impl NetworkCore {
         let rules = self.change_firewall(|f| f.remove_bridge(&bridge.rules));
         self.allow_named_bridge(&bridge.rules.bridge);
         let left = bridge.tunnel.as_ref().map_or(Ok(()), |tunnel| self.leave_encrypted(&network, tunnel));
-        let link = left.and(self.remove_bridge(&network, &bridge.settings));
+        let link = left.and(self.remove_bridge(&network, &bridge.settings, deletion));
         rules.map_err(refused(format!("remove the firewall rules of network {}", network.spec.name)))?;
         link.map(|()| network)
     }

@@ -10,7 +10,9 @@ use super::network::{bridge_of, is_direct};
 use super::publish::forwards;
 use super::secure::TUNNEL_NETNS_NAME;
 use super::{
-    ActiveNetwork, AttachedContainer, NamespaceResources, NetworkBackend, NetworkCore, bridge, refused, refused_batch,
+    ActiveNetwork, AttachedContainer, NamespaceResources, NetworkBackend, NetworkCore,
+    bridge::{self, BridgeDeletion},
+    refused, refused_batch,
 };
 use crate::error::Error;
 use crate::firewall::{BridgeRules, MeshRules, PortForwardEntry};
@@ -194,7 +196,7 @@ impl NetworkCore {
         if let Some(ActiveNetwork { kind: NetworkBackend::Bridge(old), .. }) = net {
             self.change_firewall(|f| f.remove_bridge(&old.rules))
                 .map_err(refused("remove the firewall rules of the default network"))?;
-            self.remove_bridge(&network, &old.settings)?;
+            self.remove_bridge(&network, &old.settings, BridgeDeletion::Now)?;
         }
         self.create_bridge_network(wanted, Some(bridge), None).map(drop)
     }

@@ -238,6 +238,17 @@ impl NetlinkBatch {
         self.request(libc::RTM_DELLINK, 0, &named(name));
     }
 
+    pub(crate) fn set_group(&mut self, name: &str, group: u32) {
+        self.set(name, &|a| _ = a.ne32(libc::IFLA_GROUP, group));
+    }
+
+    /// Deletes all links of a group. Fails with `ENODEV` if it has none.
+    pub(crate) fn delete_group(&mut self, group: u32) {
+        let mut body = header(0, 0);
+        AttributeWriter(&mut body).ne32(libc::IFLA_GROUP, group);
+        self.request(libc::RTM_DELLINK, 0, &body);
+    }
+
     /// The kernel only accepts the settings of bridge ports with `RTM_NEWLINK`.
     fn change_port(&mut self, name: &str, data: &dyn Fn(&mut AttributeWriter<'_>)) {
         let mut body = named(name);

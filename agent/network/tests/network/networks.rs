@@ -106,6 +106,28 @@ fn network_without_masquerade_keeps_source_addresses() {
 }
 
 #[test]
+fn removing_many_networks_keeps_used_ones_and_other_links() {
+    machine(async |machine| {
+        ip("link add mine group 7 type bridge");
+        let networks = machine.networks().await;
+        let used = networks.create(named("used")).await.unwrap().id;
+        let attached = networks.attach("web", on("used", "web")).await.unwrap();
+        let host_end = attached.endpoints[0].host_interface.as_deref().unwrap();
+        assert!(!ip("-6 route show table all").contains(host_end));
+        let bridges = || (ip("-br link show type bridge").lines().count(), support::nft());
+        let before = bridges();
+        let mut ids = vec![used];
+        for name in ["a", "b", "c"] {
+            ids.push(networks.create(named(name)).await.unwrap().id);
+        }
+        let removed = networks.remove_unused(&ids).await.unwrap();
+        assert_eq!(removed.iter().map(|network| network.spec.name.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
+        assert_eq!(bridges(), before);
+        assert!(networks.remove_unused(&ids).await.unwrap().is_empty());
+    });
+}
+
+#[test]
 fn existing_bridge_is_used_and_not_removed() {
     machine(async |machine| {
         ip("link add mine type bridge");
