@@ -291,6 +291,7 @@ fn auto_removed_container_uses_volatile_overlay_and_can_restart() {
     };
     assert!(options(&["--rm"]).contains("volatile"));
     assert!(!options(&[]).contains("volatile"));
+    assert!(options(&["--read-only"]).contains("volatile"));
 
     host.hoist(&["run", "-d", "--rm", "--name", "brief", "busybox", "sh", "-c", "echo run >>/runs; exec sleep 600"])
         .ok();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hoist_proto::spec::RestartPolicy;
 use hoist_runtime::supervisor::{ProcessExit, SupervisorReply, read_exit};
 
+use super::durability::LayerDurability;
 use crate::Result;
 use crate::container::{ContainerCell, ContainerHandle};
 use crate::inner::{EngineInner, actor};
@@ -86,6 +87,11 @@ impl EngineInner {
             true => self.release_shared_resources(handle, &record).await,
             false => self.clean_up(handle, &record).await,
         };
+        if LayerDurability::of(&record.spec) == LayerDurability::AtExit
+            && let Err(error) = self.options.images.sync_snapshot(handle.id.as_str()).await
+        {
+            tracing::warn!(container = %handle.id, %error, "cannot write the container's files to the disk");
+        }
         if self.going_down.load(Ordering::SeqCst) {
             handle.cell().exits += 1;
             handle.notify_waiters();

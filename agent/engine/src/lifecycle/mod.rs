@@ -4,6 +4,7 @@ mod account;
 mod checkpoint;
 mod create;
 mod devices;
+mod durability;
 mod end;
 mod files;
 mod job;

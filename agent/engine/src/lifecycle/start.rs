@@ -14,7 +14,7 @@ use hoist_runtime::supervisor::{
 use hoist_toolbox::ids::AvailableIds;
 use tokio_util::sync::CancellationToken;
 
-use super::{account, files, labels, mounts, network};
+use super::{account, durability::LayerDurability, files, labels, mounts, network};
 use crate::container::ContainerHandle;
 use crate::events::PendingEvent;
 use crate::inner::EngineInner;
@@ -213,9 +213,7 @@ impl EngineInner {
                 lower: snapshot.lower,
                 upper: snapshot.upper,
                 work: snapshot.work,
-                // Without `volatile`, the container's exit would wait for a sync of the whole file system, although its
-                // files are removed right afterwards.
-                volatile: spec.auto_remove,
+                volatile: LayerDurability::of(spec) != LayerDurability::Full,
             },
             cgroup,
             init: spec.init.unwrap_or(false),

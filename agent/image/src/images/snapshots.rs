@@ -16,6 +16,7 @@ use super::{ImageStore, Snapshot, blocking};
 use crate::error::Error;
 use crate::overlay::{OverlayDirs, mount_detached};
 use crate::quota;
+use crate::store::sync_tree;
 use crate::unpack::{UnpackOptions, unpack};
 
 impl ImageStore {
@@ -55,6 +56,16 @@ impl ImageStore {
         let Snapshot { upper, work, .. } = self.find_snapshot(container_id)?;
         let (dir, id) = (self.inner.dirs.container(container_id), container_id.to_owned());
         blocking(move || quota::limit(&dir, &[&upper, &work], &id, bytes)).await
+    }
+
+    /// Syncs a container's own files to the disk after it has run on a volatile mount.
+    ///
+    /// # Errors
+    /// Fails if the container has no snapshot, or if the disk reports an error.
+    #[hoist_toolbox::boxed]
+    pub async fn sync_snapshot(&self, container_id: &str) -> Result<(), Error> {
+        let upper = self.find_snapshot(container_id)?.upper;
+        blocking(move || sync_tree(&upper)).await
     }
 
     /// Writes a container's own files as an uncompressed layer. They must not change in the meantime.
@@ -229,7 +240,7 @@ impl ImageStore {
 
 impl Snapshot {
     /// Removes the mark with which overlayfs refuses directories after a volatile mount. The mark guards against files
-    /// that a power failure has damaged; containers with such mounts are removed after one.
+    /// that a power failure has damaged; no container with such a mount uses its files after one.
     ///
     /// # Errors
     /// If the mark cannot be removed.

@@ -17,7 +17,7 @@ mod state;
 
 pub(crate) use blobs::{BlobStore, BlobWriter, MAX_DOCUMENT_BYTES, PartialBlob};
 pub use directory_hint::spread_subdirectories;
-pub(crate) use durable::{MountEpoch, sync_file_system};
+pub(crate) use durable::{MountEpoch, sync_file_system, sync_tree};
 pub(crate) use layers::{LayerDirs, NewLayer, chain_ids};
 pub(crate) use merge::merge;
 pub(crate) use pins::{DigestPin, DigestPins};
