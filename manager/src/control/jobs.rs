@@ -302,9 +302,10 @@ impl ControlApi {
         let ids: Vec<JobId> = found?.iter().map(|job| job.id.clone()).collect();
         loop {
             let ended = self.inner.store.view(|tables| {
-                let jobs: Vec<&Arc<Job>> = ids.iter().filter_map(|id| tables.jobs().get(id)).collect();
-                let all = jobs.iter().all(|job| job.status.state.is_final());
-                all.then(|| jobs.into_iter().map(|job| shown(tables, job)).collect())
+                let jobs = || ids.iter().filter_map(|id| tables.jobs().get(id));
+                // This runs after every commit. The jobs of an array start in order, so the last one usually decides.
+                let all = jobs().rev().all(|job| job.status.state.is_final());
+                all.then(|| jobs().map(|job| shown(tables, job)).collect())
             });
             if let Some(jobs) = ended {
                 return Ok(jobs);

@@ -39,7 +39,7 @@ type TaskFingerprint = u32;
 /// soon outdated and would otherwise stay in memory.
 struct SentAssignments {
     /// The tasks' fingerprints, sorted by task id.
-    tasks: Box<[(TaskId, TaskFingerprint)]>,
+    tasks: Vec<(TaskId, TaskFingerprint)>,
     others: TaskDependencies,
 }
 
@@ -47,6 +47,18 @@ impl SentAssignments {
     fn mark(&self, task: &TaskId) -> Option<TaskFingerprint> {
         let place = self.tasks.binary_search_by(|(id, _)| id.cmp(task)).ok()?;
         Some(self.tasks[place].1)
+    }
+
+    /// Records the current state of a task without dependencies, and returns what the agent has to be told.
+    fn refresh_task(&mut self, tables: &Tables, node: &NodeId, id: &TaskId) -> Option<AssignmentChange> {
+        let task = tables.tasks().get(id).filter(|task| task.node.as_ref() == Some(node) && is_assigned(task));
+        match (self.tasks.binary_search_by(|(sent, _)| sent.cmp(id)), task) {
+            (Ok(index), Some(task)) if self.tasks[index].1 != mark(task) => self.tasks[index].1 = mark(task),
+            (Err(index), Some(task)) => self.tasks.insert(index, (id.clone(), mark(task))),
+            (Ok(index), None) => return Some(remove(gone(&self.tasks.remove(index).0))),
+            (Ok(_), Some(_)) | (Err(_), None) => return None,
+        }
+        task.map(|task| update(task_item(task)))
     }
 }
 
@@ -94,7 +106,7 @@ pub(super) async fn feed(
             () = sender.closed() => return,
             news = mail.next() => news,
         };
-        if !news.own && news.stale.is_empty() && news.ticket.is_none() {
+        if !news.may_change_networks() && news.standalone_tasks.is_empty() {
             continue;
         }
         let mut stale = StaleRecords::default();
@@ -105,10 +117,16 @@ pub(super) async fn feed(
                 let now = assigned(tables, &node);
                 changes = difference(&sent, &now);
                 sent = now.into();
+            } else {
+                changes.extend(news.standalone_tasks.iter().filter_map(|id| sent.refresh_task(tables, &node, id)));
+                // Removals come first here too.
+                changes.sort_by_key(|change| change.action() != assignment_change::Action::Remove);
             }
-            let networks = topology::networks_of(tables, &node);
-            mail.follow(topology.networks(), &networks);
-            changes.extend(topology.refresh(tables, networks, stale));
+            if news.may_change_networks() {
+                let networks = topology::networks_of(tables, &node);
+                mail.follow(topology.networks(), &networks);
+                changes.extend(topology.refresh(tables, networks, stale));
+            }
             (changes, index)
         });
         if changes.is_empty() && news.ticket.is_none() {
@@ -212,14 +230,22 @@ fn difference(before: &SentAssignments, now: &NodeAssignments) -> Vec<Assignment
     gone_tasks.chain(gone_others).chain(others).chain(tasks).collect()
 }
 
+fn is_assigned(task: &Task) -> bool {
+    (TaskState::Assigned..TaskState::Remove).contains(&task.status.state)
+}
+
+/// Returns whether [`assigned`] sends any other record because of this task.
+pub(super) fn has_dependencies(task: &Task) -> bool {
+    let spec = &task.spec;
+    let has_stored_files = spec.container.files.iter().any(|file| matches!(file.content, FileContent::Stored(_)));
+    has_stored_files || !(spec.networks.is_empty() && task.addresses.is_empty() && spec.volumes.is_empty())
+}
+
 /// Returns all assignments of a node.
 fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
     let mut all = NodeAssignments::default();
     let set = &mut all.others;
-    for task in tables.tasks_on(node).filter(|task| task.status.state < TaskState::Remove) {
-        if task.status.state < TaskState::Assigned {
-            continue;
-        }
+    for task in tables.tasks_on(node).filter(|task| is_assigned(task)) {
         all.tasks.insert(task.id.clone(), (mark(task), task.clone()));
         for id in task.spec.networks.iter().chain(task.addresses.iter().map(|given| &given.network)) {
             if let Some(network) = tables.get::<ClusterNetwork>(id) {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use hoist_proto::{
-    id::{NetworkId, NodeId},
+    id::{NetworkId, NodeId, TaskId},
     spec::{Attachment, Cluster, Config, Node, Secret, Service, Task, TaskState},
 };
 use hoist_store::{AnyRecord, Commit, RecordEvent, RecordKind, Store, Tables, WatchWakeup};
@@ -18,7 +18,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::topology::{self, StaleRecords};
+use super::{
+    assignments::has_dependencies,
+    topology::{self, StaleRecords},
+};
 use crate::{networks::mesh, sweep::MIN_SWEEP_INTERVAL};
 
 /// The maximum number of nodes that do a full resync at once. With thousands of nodes, resyncing all together would
@@ -32,6 +35,9 @@ pub(super) struct PendingUpdates {
     pub(super) session: bool,
     /// Whether the node's own tasks or their dependencies have changed.
     pub(super) own: bool,
+    /// Changed tasks of the node that depend on no other record, so that its other tasks need not be read again. A node
+    /// can have many thousands of finished jobs.
+    pub(super) standalone_tasks: BTreeSet<TaskId>,
     /// Changes to other members of the node's networks.
     pub(super) stale: Vec<Arc<StaleRecords>>,
     /// Set if the stream was notified of everything up to this write, and must do a full resync anyway.
@@ -46,7 +52,12 @@ impl PendingUpdates {
     }
 
     fn is_empty(&self) -> bool {
-        !self.session && !self.own && self.stale.is_empty() && self.ticket.is_none()
+        !self.session && !self.may_change_networks() && self.standalone_tasks.is_empty()
+    }
+
+    /// Whether anything has changed that may concern the node's networks or their members.
+    pub(super) fn may_change_networks(&self) -> bool {
+        self.own || !self.stale.is_empty() || self.ticket.is_some()
     }
 }
 
@@ -162,7 +173,15 @@ impl CommitRouterState {
         for event in events() {
             if let Some((before, after)) = event.of::<Task>() {
                 if before.zip(after).is_none_or(|(before, after)| is_told(before, after)) {
-                    own.extend(before.into_iter().chain(after).filter_map(|task| task.node.as_ref()));
+                    let versions = || before.into_iter().chain(after);
+                    let is_standalone = versions().all(|task| !has_dependencies(task));
+                    for (node, task) in versions().filter_map(|task| Some((task.node.as_ref()?, task))) {
+                        if is_standalone {
+                            self.tell(node, |news| _ = news.standalone_tasks.insert(task.id.clone()));
+                        } else {
+                            own.insert(node);
+                        }
+                    }
                 }
             } else if let Some((before, after)) = event.of::<Attachment>() {
                 own.extend(before.into_iter().chain(after).map(|attachment| &attachment.node));
