@@ -83,6 +83,15 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
         typed: At(jobs),
     },
     UsageTableRow {
+        to: "work on a GPU with SSH or Jupyter",
+        says: &[
+            "hoist session create dev --gpus 1 IMAGE",
+            "hoist session ssh-config",
+            "hoist session open dev jupyter",
+        ],
+        typed: At(session),
+    },
+    UsageTableRow {
         to: "use Slurm's commands",
         says: &["hoist sbatch train.sh", "squeue", "sacct", "seff"],
         typed: At(slurm),
@@ -409,6 +418,14 @@ fn jobs(person: &ShellUser<'_>, says: &[&str]) {
     assert!(person.interrupts(says[3], |said| said.contains("lab.example/gpu")).contains("gpu"));
     person.types(says[4]).ok();
     person.types(&format!("hoist job cancel {id}")).ok();
+}
+
+/// The cluster's tests open a real Jupyter; this image has none, and the error must say so.
+fn session(person: &ShellUser<'_>, says: &[&str]) {
+    person.types(&says[0].replace("IMAGE", "busybox")).ok();
+    assert!(person.types(says[1]).ok().contains("Host *.hoist"));
+    assert!(person.types(says[2]).fails(1).contains("jupyter: not found"));
+    person.types("hoist session stop dev && hoist session rm dev").ok();
 }
 
 /// If CRIU is missing or not supported by the kernel, the error must name it.

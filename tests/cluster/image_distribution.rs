@@ -63,10 +63,10 @@ fn downloads_survive_the_loss_of_the_fetcher_a_middle_node_or_the_leader() {
     let managers = shop.m1("node ls --format '{{.Hostname}} {{.ManagerStatus}}'").ok();
     let leader = managers.lines().find_map(|line| line.strip_suffix(" Leader")).unwrap();
     for role in ["fetcher", "middle", "leader"] {
-        let before: usize = layers(&registry).iter().sum();
-        registry.publish(&shop, &format!("app:{role}"), role, LAYER_BYTES);
+        // Each round has its own repository, because the registry may log a broken download much later.
+        registry.publish(&shop, role, role, LAYER_BYTES);
         let flags = "--mode global --constraint node.role==worker --init --stop-grace-period 0s";
-        shop.m1(&format!("service create -d --name all {flags} {REGISTRY}/app:{role} sleep 1000")).ok();
+        shop.m1(&format!("service create -d --name all {flags} {REGISTRY}/{role} sleep 1000")).ok();
         let mut sources = [const { None }; WORKERS.len()];
         assert!(until(|| {
             sources = WORKERS.map(|node| source_of(&shop, node));
@@ -84,10 +84,11 @@ fn downloads_survive_the_loss_of_the_fetcher_a_middle_node_or_the_leader() {
         };
         shop.lab(&["kill", victim]).ok();
         WORKERS.iter().filter(|node| **node != victim).for_each(|node| wait_until_running(&shop, node));
+        let sent = registry.downloads(&format!("{role}/blobs"));
+        assert!(!sent.is_empty() && sent.iter().sum::<usize>() < 2 * (LAYER_BYTES + (1 << 20)), "{role}: {sent:?}");
+        // The victim may ask the registry, as it resumes its download before it has found the leader again.
         shop.lab(&["start", victim]).ok();
         WORKERS.iter().for_each(|node| wait_until_running(&shop, node));
-        let sent = layers(&registry).iter().sum::<usize>() - before;
-        assert!(sent < 2 * (LAYER_BYTES + (1 << 20)), "{role}: {:?}", layers(&registry));
         assert!(until(|| shop.m1("service rm all").code == 0));
         assert!(until(|| WORKERS.iter().all(|node| shop.at(node, "ps -q").ok().is_empty())));
     }
