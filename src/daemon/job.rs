@@ -3,7 +3,7 @@
 
 use std::{
     os::{fd::OwnedFd, unix::process::CommandExt},
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
 };
 
@@ -102,12 +102,8 @@ fn has_named_volumes(root: &Path) -> bool {
 }
 
 fn unmount_below(root: &Path) -> std::io::Result<()> {
-    let unescaped = |point: &str| {
-        PathBuf::from(point.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\"))
-    };
     loop {
-        let table = fs_err::read_to_string("/proc/self/mountinfo")?;
-        let mut points = table.lines().rev().filter_map(|line| line.split(' ').nth(4)).map(unescaped);
+        let mut points = hoist_toolbox::mount_table::current()?.into_iter().rev().map(|mount| mount.mount_point);
         let Some(point) = points.find(|point| point.starts_with(root)) else { return Ok(()) };
         rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH)?;
     }

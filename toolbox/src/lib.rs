@@ -3,7 +3,7 @@
 //! They have no state, use no network, and do not depend on other crates of Hoist.
 //!
 //! - Files: [`text_file`] reads files that users write, [`AtomicWrite`] writes files that must never be incomplete,
-//!   [`DiskReservation`] reserves space for a full disk.
+//!   [`DiskReservation`] reserves space for a full disk, [`mount_table`] lists mounts.
 //! - Texts: [`unit`] parses and formats byte sizes and durations, [`parse_bool`] parses booleans, [`path_match`] matches
 //!   Go's patterns, [`percent_encode`] encodes parts of URLs, [`suggest`] finds similar words, [`chain`] formats an error with
 //!   its causes.
@@ -26,6 +26,7 @@ pub mod ids;
 pub mod instance;
 pub mod json;
 pub mod kernel;
+pub mod mount_table;
 mod path_match;
 mod percent;
 mod replace;

@@ -63,6 +63,19 @@ fn flags_behave_as_in_apptainer() {
 }
 
 #[test]
+fn cleaning_the_cache_keeps_exactly_the_images_that_run_from_it() {
+    let (plain, other) = (with_image(), with_image());
+    let clean = "apptainer cache clean -f; apptainer cache list -v | grep -c image$";
+    for flags in ["", "--writable-tmpfs"] {
+        plain.says(&format!("apptainer instance start {flags} -B base/bin:/bin written.sif web")).ok();
+        other.says("apptainer exec -B base/bin:/bin written.sif true").ok();
+        let kept = [&plain, &other].map(|user| user.says(clean).stdout);
+        plain.says("apptainer instance stop web").ok();
+        assert_eq!(kept, ["1\n", "0\n"], "{flags}");
+    }
+}
+
+#[test]
 fn instances_use_the_same_location_as_apptainer() {
     let plain = with_image();
     plain.says("apptainer instance run --pid-file pid -B base/bin:/bin written.sif web a").ok();

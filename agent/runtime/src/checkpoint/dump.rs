@@ -47,8 +47,9 @@ pub fn dump(criu: &Criu, dump: &DumpOptions<'_>) -> Result<(), CheckpointError> 
         ContainerPlan::new(dump.spec, dump.bundle).map_err(|error| CheckpointError::Unsupported(error.to_string()))?;
     supported(&plan)?;
     let proc = |file: &str| format!("/proc/{}/{file}", dump.init);
-    let mountinfo = std::fs::read_to_string(proc("mountinfo")).map_err(io_error("read the container's mounts"))?;
-    let mounts = externals::externals(dump.spec, &mountinfo)?;
+    let mounted = hoist_toolbox::mount_table::read(proc("mountinfo").as_ref())
+        .map_err(io_error("read the container's mounts"))?;
+    let mounts = externals::externals(dump.spec, &mounted)?;
     let network = plan.namespaces.joins(CLONE_NEWNET).is_some();
     let work = dump.log.parent().unwrap_or(Path::new("/"));
     work_dir(work).map_err(io_error(format!("make {}", work.display())))?;

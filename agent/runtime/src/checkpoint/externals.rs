@@ -2,35 +2,24 @@
 
 use std::path::{Path, PathBuf};
 
+use hoist_toolbox::mount_table::MountEntry;
 use oci_spec::runtime::{Mount, Spec};
 
 use super::CheckpointError;
 use super::manifest::ExternalMount;
 
-/// One line of `mountinfo`.
-#[derive(Debug, PartialEq, Eq)]
-struct MountInfoEntry {
-    /// The directory of the file system that is mounted.
-    root: String,
-    target: String,
-    kind: String,
-}
-
-/// Returns the mounts that CRIU must be given, from the `mountinfo` of the container's first process.
-pub(super) fn externals(spec: &Spec, mountinfo: &str) -> Result<Vec<ExternalMount>, CheckpointError> {
+/// Returns the mounts that CRIU must be given, from those of the container's first process.
+pub(super) fn externals(spec: &Spec, mounts: &[MountEntry]) -> Result<Vec<ExternalMount>, CheckpointError> {
     let mut found = Vec::new();
-    for mounted in mountinfo.lines().filter_map(parse) {
-        if mounted.kind == "cgroup" {
+    for mounted in mounts {
+        if mounted.fs_type == "cgroup" {
             return Err(CheckpointError::Unsupported(
                 "checkpoints need a host with cgroup v2 only, but this host has v1".into(),
             ));
         }
-        if mounted.target == "/" {
-            continue;
-        }
-        if source(spec, &mounted.target, mounted.root != "/")?.is_some() {
-            let key = format!("hoist-{}", found.len());
-            found.push(ExternalMount { key, target: mounted.target });
+        let target = mounted.mount_point.to_string_lossy().into_owned();
+        if target != "/" && source(spec, &target, mounted.root != Path::new("/"))?.is_some() {
+            found.push(ExternalMount { key: format!("hoist-{}", found.len()), target });
         }
     }
     Ok(found)
@@ -65,35 +54,10 @@ pub(super) fn source(spec: &Spec, target: &str, part: bool) -> Result<Option<Pat
     Ok(Some(if below.as_os_str().is_empty() { source } else { source.join(below) }))
 }
 
-fn parse(line: &str) -> Option<MountInfoEntry> {
-    let (head, tail) = line.split_once(" - ")?;
-    let mut fields = head.split(' ').skip(3);
-    let (root, target) = (unescape(fields.next()?), unescape(fields.next()?));
-    Some(MountInfoEntry { root, target, kind: tail.split(' ').next()?.to_owned() })
-}
-
-/// Decodes spaces, line ends and backslashes, which the kernel writes as octal numbers.
-fn unescape(text: &str) -> String {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        let digits = after.get(..3).filter(|_| byte == b'\\').and_then(|digits| std::str::from_utf8(digits).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
-            Some(number) => {
-                out.push(number);
-                rest = &after[3..];
-            }
-            None => {
-                out.push(byte);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
+    use hoist_toolbox::mount_table::parse;
+
     use super::*;
 
     const SAMPLE_MOUNTINFO: &str = "\
@@ -122,7 +86,7 @@ mod tests {
                {"destination":"/etc/hosts","type":"bind","source":"/run/c/hosts","options":["bind"]},
                {"destination":"/my data","type":"none","source":"/srv/my data","options":["rbind"]}"#,
         );
-        let found = externals(&spec, SAMPLE_MOUNTINFO).unwrap();
+        let found = externals(&spec, &parse(SAMPLE_MOUNTINFO.as_bytes())).unwrap();
         let targets: Vec<&str> = found.iter().map(|mount| mount.target.as_str()).collect();
         assert_eq!(targets, ["/etc/hosts", "/my data", "/my data/below", "/proc/kcore"]);
         assert_eq!(source(&spec, "/my data/below", false).unwrap(), Some("/srv/my data/below".into()));
@@ -134,9 +98,9 @@ mod tests {
     #[test]
     fn unsupported_mounts_are_reported() {
         let line = "620 607 0:30 /x /sys/fs/cgroup/cpu ro - cgroup cgroup rw,cpu\n";
-        assert!(externals(&spec(""), line).unwrap_err().to_string().contains("has v1"));
+        assert!(externals(&spec(""), &parse(line.as_bytes())).unwrap_err().to_string().contains("has v1"));
         let image = spec(r#"{"destination":"/model","type":"overlay","source":"overlay"}"#);
         let line = "620 607 0:30 / /model ro - overlay overlay rw\n";
-        assert!(externals(&image, line).unwrap_err().to_string().contains("/model"));
+        assert!(externals(&image, &parse(line.as_bytes())).unwrap_err().to_string().contains("/model"));
     }
 }

@@ -15,6 +15,7 @@ use rustix::mount::{MountFlags, mount};
 
 use super::root::{NEW_ROOT, bind, make_read_only};
 use crate::failure::{ApptainerError, ErrorContext, Result};
+use crate::image::in_use::overlay_source;
 
 /// For directories with more files, an overlay is cheaper than mounting each file.
 const OVERLAY_THRESHOLD_FILES: usize = 100;
@@ -136,13 +137,15 @@ fn overlay(at: &Path, number: usize) -> Result<()> {
     let mode = fs::metadata(at)?.permissions();
     fs::set_permissions(&upper, mode)?;
     bind(at, Path::new(&lower))?;
-    mount_overlay(&lower, &upper, &work, at)
+    mount_overlay(&[lower], &upper, &work, at)
 }
 
-/// Mounts an overlay with attributes that an ordinary user may set.
-pub(super) fn mount_overlay(lower: &str, upper: &str, work: &str, at: &Path) -> Result<()> {
+/// Mounts an overlay with attributes that an ordinary user may set. The last of the lower directories is the image.
+pub(super) fn mount_overlay(lower: &[String], upper: &str, work: &str, at: &Path) -> Result<()> {
+    let source = overlay_source(Path::new(lower.last().expect("an overlay has a lower directory")))?;
+    let lower = lower.join(":");
     let options = std::ffi::CString::new(format!("userxattr,lowerdir={lower},upperdir={upper},workdir={work}"))?;
-    Ok(mount("overlay", at, "overlay", MountFlags::empty(), options.as_c_str())?)
+    Ok(mount(source, at, "overlay", MountFlags::empty(), options.as_c_str())?)
 }
 
 #[cfg(test)]

@@ -116,32 +116,12 @@ pub(super) fn make_read_only(target: &Path) -> Result<()> {
 /// Makes everything read-only that is mounted at or below a path.
 fn make_tree_read_only(target: &Path) -> Result<()> {
     make_read_only(target)?;
-    let table = fs::read_to_string(format!("{OLD_ROOT}/proc/self/mountinfo"))?;
-    let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescaped);
+    let mounts = hoist_toolbox::mount_table::read(&old(Path::new("/proc/self/mountinfo")))?;
+    let points = mounts.into_iter().map(|mount| mount.mount_point);
     for point in points.filter(|point| point.starts_with(target) && point.as_path() != target) {
         make_read_only(&point)?;
     }
     Ok(())
-}
-
-/// Decodes the kernel's octal escapes for spaces and similar characters.
-fn unescaped(text: &str) -> PathBuf {
-    use std::os::unix::ffi::OsStringExt;
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
-    while let [first, others @ ..] = rest {
-        let code = others.get(..3).filter(|_| *first == b'\\').and_then(|code| std::str::from_utf8(code).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &others[3..];
-            }
-            None => {
-                bytes.push(*first);
-                rest = others;
-            }
-        }
-    }
-    std::ffi::OsString::from_vec(bytes).into()
 }
 
 /// Makes `image` the root of this process, with the mounts in it. Host paths must not contain links.
@@ -228,7 +208,7 @@ fn assemble(image: &Path, surface: &RootWriteMode) -> Result<()> {
             fs::set_permissions(&directory, PermissionsExt::from_mode(0o755))?;
         }
     }
-    mount_points::mount_overlay(&layers.join(":"), "/layers/top/upper", "/layers/top/work", new).map_err(|error| {
+    mount_points::mount_overlay(&layers, "/layers/top/upper", "/layers/top/work", new).map_err(|error| {
         let release = hoist_toolbox::kernel::release();
         ApptainerError::new(format!(
             "cannot mount an overlay: {} (this requires Linux 5.11 or later, and this is {release}; the directory must \
@@ -383,12 +363,4 @@ fn devices(at: &Path, more: &[PathBuf]) -> Result<()> {
     let options = CString::new("newinstance,ptmxmode=0666,mode=0620")?;
     mount("devpts", at.join("pts"), "devpts", MountFlags::NOSUID | MountFlags::NOEXEC, options.as_c_str())
         .doing(|| "cannot create /dev/pts".into())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn kernel_octal_escapes_are_decoded() {
-        assert_eq!(super::unescaped(r"/a\040b\134c\"), std::path::Path::new("/a b\\c\\"));
-    }
 }

@@ -12,6 +12,7 @@ use fs_err as fs;
 use hoist_image::{Algorithm, DigestHasher};
 use rustix::fs::{FlockOperation, flock};
 
+use super::in_use::is_used;
 use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::settings::variable;
@@ -250,7 +251,7 @@ impl ImageCache {
         }
         let beside = entry.path.with_extension("lock");
         let held = fs::OpenOptions::new().create(true).append(true).open(&beside)?;
-        if flock(&held, FlockOperation::NonBlockingLockExclusive).is_err() || is_used(&entry.path) {
+        if flock(&held, FlockOperation::NonBlockingLockExclusive).is_err() || is_used(&entry.path)? {
             return Ok(false);
         }
         // Once the image is renamed, no other process can find it.
@@ -374,15 +375,6 @@ pub(crate) fn make_accessible(path: &Path) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Returns whether a process has mounted something from an image. Only the caller's own processes can.
-fn is_used(image: &Path) -> bool {
-    use std::os::unix::ffi::OsStrExt;
-    let name = image.file_name().unwrap_or_default().as_bytes().to_vec();
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut tables = processes.filter_map(|process| std::fs::read(process.path().join("mountinfo")).ok());
-    tables.any(|table| table.windows(name.len()).any(|part| part == name))
 }
 
 fn size(path: &Path) -> u64 {

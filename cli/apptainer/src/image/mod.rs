@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 mod flatten;
+pub(crate) mod in_use;
 mod layout;
 pub(crate) mod metadata;
 pub(crate) mod registry;

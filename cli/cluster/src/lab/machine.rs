@@ -165,11 +165,9 @@ fn gone(pids: &[i32], patience: Duration) -> Result<(), Failure> {
 
 /// Unmounts everything below these directories. The pinned namespaces are elsewhere and are removed with the lab.
 pub(super) fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
-    let text = fs_err::read_to_string("/proc/self/mountinfo")?;
-    let mut points: Vec<PathBuf> = text
-        .lines()
-        .filter_map(|line| line.split(' ').nth(4))
-        .map(|escaped| PathBuf::from(unescape(escaped)))
+    let mut points: Vec<PathBuf> = hoist_toolbox::mount_table::current()?
+        .into_iter()
+        .map(|mount| mount.mount_point)
         .filter(|point| dirs.iter().any(|dir| point.starts_with(dir)))
         .collect();
     // Unmount in reverse order, because later mounts can be on top of earlier ones.
@@ -185,9 +183,4 @@ pub(super) fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
         }
     }
     first
-}
-
-/// Decodes white space and backslashes, which are octal escapes in mountinfo.
-fn unescape(text: &str) -> String {
-    text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
