@@ -92,7 +92,7 @@ fn listening(host: &TestHost) -> usize {
 
 #[test]
 fn only_the_user_who_requested_the_link_can_sign_in() {
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     let before = listening(&host);
     let said = host.hoist(&["dashboard", "--stop"]).fails(1);
@@ -203,7 +203,7 @@ fn every_page_responds() {
 
 #[test]
 fn repeatedly_failing_services_are_flagged_on_the_overview() {
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     let check = "healthcheck: {test: [CMD, sh, -c, 'echo the queue is full; exit 1'], interval: 1s, retries: 1}";
     let policy = "deploy: {restart_policy: {delay: 100ms}}";
@@ -225,7 +225,7 @@ fn repeatedly_failing_services_are_flagged_on_the_overview() {
 
 #[test]
 fn jobs_are_submitted_and_an_array_is_one_row() {
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     let browser = Browser::new(&host, true);
     let link = link(&host);
@@ -254,7 +254,8 @@ fn jobs_are_submitted_and_an_array_is_one_row() {
 
 #[test]
 fn failures_on_other_nodes_are_shown_with_their_logs() {
-    let cluster = TestCluster::new(2);
+    let mut cluster = TestCluster::new(2);
+    cluster.hosts[0].move_to_empty_disk();
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -343,7 +344,7 @@ fn an_update_reads_the_files_with_the_same_variables_or_is_refused() {
 
 #[test]
 fn others_sign_in_with_a_password() {
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "box", "-e", "KEY=secret-value", "busybox", "sleep", "1000"]).ok();
     host.write("compose.yaml", &PROJECT_YAML.replace("sleep 1000'", "sleep 1000' ${KEY}\n    labels: {key: '${KEY}'}"));
@@ -401,7 +402,7 @@ fn every_page_passes_accessibility_checks() {
     let axe =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/target/axe/node_modules/axe-core/axe.min.js"));
     let axe = axe.expect("tests/run installs axe-core");
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     host.write("compose.yaml", PROJECT_YAML);
     host.hoist(&["up", "-d"]).ok();
@@ -448,7 +449,7 @@ fn every_page_passes_accessibility_checks() {
 
 #[test]
 fn dashboard_works_without_javascript() {
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     host.write("compose.yaml", PROJECT_YAML);
     host.hoist(&["up", "-d"]).ok();
@@ -479,7 +480,7 @@ fn dashboard_works_without_javascript() {
 
 #[test]
 fn pages_and_terminals_update_live() {
-    let host = TestHost::new();
+    let host = TestHost::with_empty_disk();
     host.busybox();
     let browser = Browser::new(&host, true);
     let link = link(&host);

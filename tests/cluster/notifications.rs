@@ -43,8 +43,8 @@ fn each_format_is_delivered_and_addresses_stay_secret() {
     let shop = ShopLab::new(1, 0);
     let hook = Webhook::start(&shop);
     for format in ["json", "slack", "ntfy"] {
-        shop.m1(&format!("notify add {format} {0}/{format}-hunter2 --format {format} --heartbeat {0}/beat", hook.url))
-            .ok();
+        let flags = format!("--format {format} --on failed --heartbeat {}/beat", hook.url);
+        shop.m1(&format!("notify add {format} {}/{format}-hunter2 {flags}", hook.url)).ok();
     }
     shop.m1("notify test json slack ntfy").ok();
     assert!(until(|| !hook.bodies("/beat").is_empty()));
@@ -66,7 +66,7 @@ fn each_format_is_delivered_and_addresses_stay_secret() {
 fn a_blocked_port_and_dropped_large_packets_are_found() {
     let shop = ShopLab::new(1, 1);
     let hook = Webhook::start(&shop);
-    shop.m1(&format!("notify add ops {}/ops", hook.url)).ok();
+    shop.m1(&format!("notify add ops {}/ops --on node", hook.url)).ok();
     let file = "services: {web: {image: busybox, init: true, command: sleep 1000, deploy: {mode: global}}}";
     shop.up(file).ok();
     let drop_on_worker = |packets: &str| {

@@ -60,6 +60,7 @@ pub struct TestHost {
     flags: Vec<String>,
     /// The daemon's binary, usually the one under test.
     program: String,
+    disk: Option<disk::TestDisk>,
 }
 
 impl TestHost {
@@ -83,9 +84,25 @@ impl TestHost {
             servers: Vec::new(),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             program: program.to_owned(),
+            disk: None,
         };
         host.start_daemon();
         host
+    }
+
+    /// Starts a daemon on a disk of its own; see [`Self::move_to_empty_disk`].
+    pub fn with_empty_disk() -> Self {
+        let mut host = Self::new();
+        host.move_to_empty_disk();
+        host
+    }
+
+    /// Restarts the daemon with its data on a disk of its own. Tests that expect no warning need this, because the
+    /// machine's disk may be nearly full.
+    pub fn move_to_empty_disk(&mut self) {
+        self.kill_daemon();
+        self.disk = Some(disk::TestDisk::tmpfs(&self.data_root(), "1g"));
+        self.start_daemon();
     }
 
     /// Returns the test's own directory.

@@ -4,7 +4,7 @@ use super::{browser::Browser, link};
 use crate::support::{HOIST, TestHost, wait_until};
 
 fn host_with(settings: &str) -> TestHost {
-    let mut host = TestHost::new();
+    let mut host = TestHost::with_empty_disk();
     let file = host.write("daemon.json", &format!(r#"{{"dashboard": {settings}}}"#));
     host.restart_with(&["--config-file", file.to_str().unwrap()]);
     host
