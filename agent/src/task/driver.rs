@@ -56,17 +56,19 @@ impl TaskDriver {
     }
 
     /// Runs until the task is no longer assigned to the node.
+    ///
+    /// The steps are boxed, so that their memory is freed while the task waits, as a finished job does for days.
     pub(crate) async fn run(mut self, forget: CancellationToken) {
-        self.reattach().await;
+        Box::pin(self.reattach()).await;
+        let id = self.desired.borrow().id.clone();
         loop {
             if forget.is_cancelled() {
                 break;
             }
-            let task = self.desired.borrow_and_update().clone();
             let cancel = self.worker.inner.cancel.clone();
             let next = tokio::select! {
                 biased;
-                next = self.step(&task) => next,
+                next = Box::pin(self.step()) => next,
                 // The daemon is shutting down; the next one picks up any unfinished step.
                 () = cancel.cancelled() => break,
             };
@@ -75,9 +77,9 @@ impl TaskDriver {
                 NextStep::Wait => None,
                 NextStep::Pause(pause) => Some(pause),
             };
-            if self.worker.reports().get(&task.id).is_none() {
+            if self.worker.reports().get(&id).is_none() {
                 // The last agent may have saved this status without reaching a manager.
-                self.worker.reports().set(&task.id, self.status.clone());
+                self.worker.reports().set(&id, self.status.clone());
             }
             let container = self.container.as_ref();
             tokio::select! {
@@ -88,7 +90,7 @@ impl TaskDriver {
                 () = sleep(pause) => {}
             }
         }
-        self.clear_away().await;
+        Box::pin(self.clear_away()).await;
     }
 
     /// Removes the container of a task that the manager no longer knows, because it must not keep running.
@@ -128,7 +130,8 @@ impl TaskDriver {
         self.container = self.machine().find(&task, self.status.container_id.as_deref()).await;
     }
 
-    async fn step(&mut self, task: &Task) -> NextStep {
+    async fn step(&mut self) -> NextStep {
+        let task = &self.desired.borrow_and_update().clone();
         let state = self.status.state;
         match task.desired {
             TaskState::Remove => return self.remove(task).await,
