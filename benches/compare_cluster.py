@@ -149,6 +149,7 @@ class ClusterGroups:
         """Docker daemons in network namespaces on one bridge, and what takes them away."""
         bridge, made = f"cmps{os.getpid() % 100000}", []
         self.sh("ip", "link", "add", bridge, "type", "bridge")
+        self.sh("ip", "addr", "add", "10.213.78.254/24", "dev", bridge)
         self.sh("ip", "link", "set", bridge, "up")
 
         def end():
