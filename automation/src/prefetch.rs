@@ -65,7 +65,7 @@ fn first_jobs(tables: &Tables) -> Vec<Arc<Job>> {
     let order =
         |job: &Job| (job.status.expected.is_none(), job.status.expected, -i64::from(job.spec.priority), job.number);
     let mut first: HashMap<&str, &Arc<Job>> = HashMap::new();
-    for job in tables.jobs().iter().filter(|job| waits_for_resources(job)) {
+    for job in tables.open_jobs().filter(|job| waits_for_resources(job)) {
         let known = first.entry(&job.spec.container.image).or_insert(job);
         if order(job) < order(known) {
             *known = job;

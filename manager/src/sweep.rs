@@ -49,6 +49,11 @@ impl SweepTimer {
         self.pass = Some(ActiveSweep { began: Instant::now(), heard });
     }
 
+    /// Returns whether a pass over everything has begun.
+    pub(crate) fn is_active(&self) -> bool {
+        self.pass.is_some()
+    }
+
     /// Logs a warning if the pass has found work although the loop had processed every change. Must be called at the
     /// end of each transaction of the loop.
     pub(crate) fn end(&mut self, tx: &Tx<'_>) {

@@ -351,7 +351,7 @@ impl ControlApi {
         let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
             let mut rows = tables.queue().map(|queue| queue.used.clone()).unwrap_or_default();
-            for job in tables.jobs().iter().filter(|job| job.status.state == JobState::Running) {
+            for job in tables.open_jobs().filter(|job| job.status.state == JobState::Running) {
                 let used = usage_of(job, now);
                 rows.push(UsageRow {
                     day: now.strftime("%Y-%m-%d").to_string(),

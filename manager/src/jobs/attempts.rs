@@ -2,11 +2,7 @@
 
 use std::collections::HashMap;
 
-use hoist_proto::{
-    id::NodeId,
-    label::JOB,
-    spec::{Job, ServiceLifecycle},
-};
+use hoist_proto::{id::NodeId, label::JOB, spec::Job};
 use hoist_store::Tables;
 
 use crate::tasks::may_be_running;
@@ -19,8 +15,8 @@ pub(crate) fn is_active(tables: &Tables, job: &Job) -> bool {
 
 /// Returns, by the job's id, a node on which an earlier attempt has not provably stopped.
 pub(super) fn unconfirmed(tables: &Tables) -> HashMap<&str, &NodeId> {
-    let removed = tables.services().iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Removed);
-    removed
+    tables
+        .removed_services()
         .filter_map(|service| {
             let job = service.spec.labels.get(JOB)?;
             let task = tables.tasks_of(&service.id).find(|task| may_be_running(tables, task))?;

@@ -26,7 +26,7 @@ pub(super) fn inventory(
         let description = &node.description;
         let amount = ResourceAmount { nano_cpus: description.nano_cpus, memory: description.memory };
         let total = NodeCapacity { amount, parts: machines.usable(node, place) };
-        let active = tables.tasks_on(&node.id).filter(|task| !task.status.state.is_final());
+        let active = tables.active_tasks_on(&node.id);
         let others: Vec<_> = active.filter(|task| !is_of_job(tables, task) && !allocated.contains(&task.id)).collect();
         let mut taken = NodeCapacity::default();
         for task in others.iter().filter(|task| !task.desired.is_final()) {

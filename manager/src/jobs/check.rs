@@ -56,8 +56,8 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     }
     add_gpus_of_whole_nodes(tx, spec);
     resolve_array_jobs(tx, spec);
-    let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect();
-    if let Some(unknown) = spec.depends.iter().find(|needed| !numbers.contains(&needed.job)) {
+    let exists = |number: u64| tx.jobs().iter().any(|job| job.number == number);
+    if let Some(unknown) = spec.depends.iter().find(|needed| !exists(needed.job)) {
         return Err(JobRequestError::NoSuchJob(unknown.job.to_string()));
     }
     let mut view = QueuePassView::of(tx, tx.now(), Some(spec));

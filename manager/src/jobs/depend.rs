@@ -1,6 +1,9 @@
 //! Dependencies between jobs.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     clock::Timestamp,
@@ -40,6 +43,11 @@ impl CombinedJobState {
     }
 }
 
+/// Returns whether other jobs determine when this one may start.
+pub(crate) fn waits_for_others(job: &Job) -> bool {
+    !job.spec.depends.is_empty() || job.spec.singleton
+}
+
 /// The states of all jobs, for those that depend on them.
 pub(crate) struct JobStateIndex<'a> {
     numbers: HashMap<u64, CombinedJobState>,
@@ -50,9 +58,13 @@ pub(crate) struct JobStateIndex<'a> {
 }
 
 impl<'a> JobStateIndex<'a> {
-    pub(crate) fn of(tables: &'a Tables) -> Self {
+    /// `open` are the jobs that have not ended.
+    pub(crate) fn of(tables: &'a Tables, open: &[&Arc<Job>]) -> Self {
         let mut others = Self { numbers: HashMap::new(), indices: HashMap::new(), open: HashMap::new() };
-        let waiting = || tables.jobs().iter().filter(|job| job.status.state == JobState::Pending);
+        let waiting = || open.iter().filter(|job| job.status.state == JobState::Pending);
+        if !waiting().any(|job| waits_for_others(job)) {
+            return others;
+        }
         let same = |needed: &&JobDependency| needed.when == JobCondition::Same || needed.index.is_some();
         let by_index: HashSet<u64> =
             waiting().flat_map(|job| job.spec.depends.iter().filter(same).map(|needed| needed.job)).collect();

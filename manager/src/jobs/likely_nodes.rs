@@ -23,7 +23,7 @@ pub(crate) fn likely_nodes(tables: &Tables, job: &Job) -> Vec<Node> {
     };
     let usable: Vec<Arc<Node>> = tables.nodes().iter().filter(is_usable).cloned().collect();
     let mut next_end: BTreeMap<&NodeId, Timestamp> = BTreeMap::new();
-    for running in tables.jobs().iter().filter(|other| other.status.state == JobState::Running) {
+    for running in tables.open_jobs().filter(|other| other.status.state == JobState::Running) {
         let end = running.ends_by().unwrap_or(Timestamp::MAX);
         for node in &running.status.nodes {
             next_end.entry(node).and_modify(|next| *next = end.min(*next)).or_insert(end);

@@ -33,7 +33,7 @@ pub(crate) use account::{device_model, usage_of};
 pub(crate) use attempts::is_active;
 pub(crate) use check::{check, check_priority};
 pub(crate) use checkpoint::{checkpoint_name, checkpoint_result, record_restore_outcome};
-pub(crate) use depend::{DependencyStatus, JobStateIndex};
+pub(crate) use depend::{DependencyStatus, JobStateIndex, waits_for_others};
 pub(crate) use end::{
     AttemptOutcome, close, close_with_usage, count, drop_service, end, remove, remove_service, requeue_ended,
 };

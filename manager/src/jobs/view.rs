@@ -7,11 +7,11 @@ use std::{
 
 use hoist_proto::{
     clock::Timestamp,
-    id::{JobId, NodeId},
+    id::NodeId,
     protocol::Protocol,
     spec::{
-        AccountSpec, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLayout, JobSpec, JobState, Node,
-        NodeState, PartitionSpec, Queue, QueueSpec, VolumePolicy,
+        AccountSpec, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec,
+        JobState, Node, NodeState, PartitionSpec, Queue, QueueSpec, VolumePolicy,
     },
 };
 use hoist_queue::{
@@ -56,9 +56,10 @@ pub(crate) struct QueuePassView {
     shapes: Vec<JobShape>,
     known: HashMap<JobShape, usize>,
     eligible: HashMap<NodeEligibilityKey, Option<Arc<Vec<bool>>>>,
-    waiting: Vec<WaitingJob<String>>,
-    running: Vec<RunningJob<String>>,
-    pub(crate) jobs: HashMap<String, JobId>,
+    waiting: Vec<WaitingJob<JobLabel>>,
+    running: Vec<RunningJob<JobLabel>>,
+    /// The jobs that have not ended, sorted by their labels.
+    open: Vec<(JobLabel, Arc<Job>)>,
     usages: AccountUsages,
     quotas: Quotas,
     bookings: Vec<NodeBooking>,
@@ -78,11 +79,12 @@ impl QueuePassView {
             specs.push(default_partition());
         }
         let partitions = specs.iter().map(|spec| (partition(spec), members(&nodes, &spec.constraints))).collect();
-        let mut open: Vec<&Arc<Job>> = tables.jobs().iter().filter(|job| !job.status.state.is_final()).collect();
+        let mut open: Vec<&Arc<Job>> = tables.open_jobs().collect();
         // Jobs that were submitted at the same time are ordered by number.
-        open.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
+        open.sort_by_cached_key(|job| JobLabel::of(job));
         let mut wants = DeviceDemandSet::default();
-        for spec in open.iter().map(|job| &*job.spec).chain(new) {
+        let arrays = open.chunk_by(|one, next| Arc::ptr_eq(&one.spec, &next.spec));
+        for spec in arrays.map(|jobs| &*jobs[0].spec).chain(new) {
             wants.add(&spec.each);
         }
         let machines = NodeDeviceTable::of(&nodes, &wants);
@@ -99,7 +101,7 @@ impl QueuePassView {
             eligible: HashMap::new(),
             waiting: Vec::new(),
             running: Vec::new(),
-            jobs: HashMap::new(),
+            open: Vec::new(),
             usages: AccountUsages::default(),
             quotas: Quotas::default(),
             bookings: bookings(spec, &nodes),
@@ -110,6 +112,12 @@ impl QueuePassView {
         view.add_past_usage();
         view.jobs(tables, &open);
         view
+    }
+
+    /// Returns a job of the input.
+    pub(crate) fn job(&self, label: JobLabel) -> Option<&Arc<Job>> {
+        let place = self.open.binary_search_by_key(&label, |(label, _)| *label).ok()?;
+        Some(&self.open[place].1)
     }
 
     /// Returns the devices of each task of a placement, by their names on the node.
@@ -123,7 +131,7 @@ impl QueuePassView {
     }
 
     /// Returns the input of [`hoist_queue::plan`].
-    pub(crate) fn input(&self) -> PassInput<'_, String> {
+    pub(crate) fn input(&self) -> PassInput<'_, JobLabel> {
         PassInput {
             now: millis(self.now),
             lab: self.lab.clone(),
@@ -261,17 +269,17 @@ impl QueuePassView {
     }
 
     fn jobs(&mut self, tables: &Tables, open: &[&Arc<Job>]) {
-        let others = JobStateIndex::of(tables);
+        let others = JobStateIndex::of(tables, open);
         // All jobs of an array share one spec, so there are fewer specs than jobs.
         let mut of_spec = HashMap::new();
         let unconfirmed = attempts::unconfirmed(tables);
         for job in open {
-            let label = job.label();
-            self.jobs.insert(label.clone(), job.id.clone());
+            let label = JobLabel::of(job);
+            self.open.push((label, Arc::clone(job)));
             let account = Account { user: job.user.clone(), project: job.spec.project.clone() };
             self.add_account(&account);
             let array = job.array.filter(|array| array.at_once > 0);
-            let array = array.map(|array| ArrayLimit { of: job.number.to_string(), at_once: array.at_once });
+            let array = array.map(|array| ArrayLimit { of: JobLabel { index: None, ..label }, at_once: array.at_once });
             let limit = job.spec.time_limit.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
             let (shape, without_data) = of_spec
                 .entry(Arc::as_ptr(&job.spec))

@@ -10,6 +10,7 @@
 //! - `batch` prepares Slurm's variables and commands for a job's script.
 //! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
 //! - `replicas` keeps a job for each replica of a service with `x-hoist-queue`.
+//! - `expiry` removes jobs after `keep_hours`.
 //! - `run` is the loop.
 
 mod absence;
@@ -19,6 +20,7 @@ mod batch_tests;
 mod begin;
 #[cfg(test)]
 mod device_tests;
+mod expiry;
 mod hosts;
 mod idle;
 mod recur;

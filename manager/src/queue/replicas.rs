@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use hoist_proto::{
     id::NodeId,
     spec::{
-        AssignedDevice, FailedStarts, Job, JobState, ReplicaAllocation, ReplicaSlot, Service, ServiceLifecycle,
-        ServiceMode, Task, TaskState,
+        AssignedDevice, FailedStarts, Job, JobState, ReplicaAllocation, ReplicaSlot, ServiceLifecycle, ServiceMode,
+        Task, TaskState,
     },
 };
 use hoist_scheduler::faulty_device;
@@ -26,19 +26,14 @@ use crate::{
 /// The pause before a replica that the scheduler has refused gets another allocation.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Returns whether a service has tasks that are subject to the queue, or may have some from its last definition.
-pub(super) fn is_in_queue(service: &Service) -> bool {
-    service.previous.as_deref().into_iter().chain([&service.spec]).any(|spec| spec.task.queue.is_some())
-}
-
 /// Brings the jobs of all replicas in line with their tasks.
 pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), StoreError> {
     let mut slots: BTreeMap<ReplicaSlot, Option<Arc<Job>>> = BTreeMap::new();
-    for service in tx.services().iter().filter(|service| is_in_queue(service)) {
+    for service in tx.queued_services() {
         let tasks = tx.tasks_of(&service.id).filter(|task| task.spec.queue.is_some());
         slots.extend(tasks.map(|task| (ReplicaSlot { service: service.id.clone(), slot: task.slot }, None)));
     }
-    for job in open_jobs(tx) {
+    for job in tx.open_jobs().filter(|job| job.spec.replica.is_some()) {
         slots.extend(job.spec.replica.clone().map(|replica| (replica, Some(job.clone()))));
     }
     for (replica, job) in slots {
@@ -53,10 +48,6 @@ pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), S
         }
     }
     Ok(())
-}
-
-fn open_jobs(tables: &Tables) -> impl Iterator<Item = &Arc<Job>> {
-    tables.jobs().iter().filter(|job| !job.status.state.is_final() && job.spec.replica.is_some())
 }
 
 /// Whether a task uses the node that it was given, or is about to.
@@ -197,7 +188,7 @@ pub(super) fn explain(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         let message = format!("{QUEUED_MESSAGE} as job {}: {}", job.number, job.status.reason);
         (job.status.state == JobState::Pending && *task.status.message != *message).then(|| (task.id.clone(), message))
     };
-    let messages: Vec<_> = open_jobs(tx).filter_map(message).collect();
+    let messages: Vec<_> = tx.open_jobs().filter_map(message).collect();
     messages
         .into_iter()
         .try_for_each(|(id, message)| tx.modify::<Task>(&id, |task| task.status.message = message.into()))

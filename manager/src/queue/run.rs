@@ -4,17 +4,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterVolume, Job, JobState, Node, Queue, Service, Task, WaitCause},
+    spec::{ClusterVolume, Job, JobLabel, JobState, Node, Queue, Service, Task, WaitCause},
 };
 use hoist_queue::{PendingReason, QueuePlan, plan};
 use hoist_store::{Commit, RecordEvent, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use super::{begin, begin::JobTaskPlacement, recur, replicas, settle};
+use super::{begin, begin::JobTaskPlacement, expiry::JobExpiry, recur, replicas, settle};
 use crate::{
     device_use::DeviceUsageTracker,
     images::ImageSource,
-    jobs::{JOB, QueuePassView, end},
+    jobs::{JOB, QueuePassView, end, waits_for_others},
     sweep::SweepTimer,
 };
 
@@ -33,10 +33,10 @@ pub(crate) async fn run(
     cancel: CancellationToken,
 ) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
-    let mut sweep = SweepTimer::new("queue");
+    let (mut sweep, mut expiry) = (SweepTimer::new("queue"), JobExpiry::default());
     loop {
         let passed = match recur::renew_images(&store, &*images).await {
-            Ok(()) => pass(&store, &uses, &mut sweep).await,
+            Ok(()) => pass(&store, &uses, &mut sweep, &mut expiry).await,
             Err(error) => Err(error),
         };
         let Some(wake) = crate::retry::wait_for_log(passed, "queue").await? else { continue };
@@ -77,10 +77,7 @@ fn is_idle(tables: &Tables) -> bool {
 pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
     let is_about_replica = |event: &RecordEvent| {
         event.of::<Task>().and_then(|(before, after)| after.or(before)).is_some_and(|task| task.spec.queue.is_some())
-            || event
-                .of::<Service>()
-                .and_then(|(before, after)| after.or(before))
-                .is_some_and(|one| replicas::is_in_queue(one))
+            || event.of::<Service>().and_then(|(before, after)| after.or(before)).is_some_and(|one| one.is_in_queue())
     };
     commit.events.iter().any(is_about_replica)
         || store.view(|tables| {
@@ -123,8 +120,7 @@ fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bo
         // The pass that ended the job has already given its resources to other jobs, but has not updated the jobs that
         // depend on it.
         (JobState::Running, is) if is.is_final() => {
-            let waits = |job: &Arc<Job>| !job.spec.depends.is_empty() || job.spec.singleton;
-            tables.jobs().iter().any(|job| job.status.state == JobState::Pending && waits(job))
+            tables.open_jobs().any(|job| job.status.state == JobState::Pending && waits_for_others(job))
         }
         _ => true,
     }
@@ -152,23 +148,25 @@ pub(crate) async fn pass(
     store: &Store,
     uses: &DeviceUsageTracker,
     sweep: &mut SweepTimer,
+    expiry: &mut JobExpiry,
 ) -> Result<Option<Timestamp>, StoreError> {
-    if store.view(|tables| is_idle(tables) && !tables.services().iter().any(|service| replicas::is_in_queue(service))) {
+    if store.view(|tables| is_idle(tables) && tables.queued_services().next().is_none()) {
         return Ok(None);
     }
     let now = store.clock().now();
     store
         .update(|tx| {
-            let before = states(tx);
+            let before = sweep.is_active().then(|| states(tx));
             let due = recur::create_due_jobs(tx, now)?;
             replicas::settle(tx, uses)?;
             let wake = settle::settle(tx, now, uses)?.into_iter().chain(due).min();
+            expiry.remove_expired(tx, now)?;
             let view = QueuePassView::of(tx, now, None);
             let plan = plan(&view.input());
             carry_out(tx, &view, plan)?;
             replicas::explain(tx)?;
             // Reasons and expected times change as time passes.
-            sweep.end_with(tx.committed(), states(tx) != before);
+            sweep.end_with(tx.committed(), before.is_some_and(|before| states(tx) != before));
             Ok::<_, StoreError>(wake)
         })
         .await
@@ -181,28 +179,28 @@ fn states(tables: &Tables) -> BTreeMap<JobState, usize> {
     states
 }
 
-fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<String>) -> Result<(), StoreError> {
-    let job = |tx: &Tx<'_>, label: &String| view.jobs.get(label).and_then(|id| tx.get::<Job>(id)).cloned();
+fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<JobLabel>) -> Result<(), StoreError> {
+    // The plan names each job once, so the view's record of it is still current.
     for start in &plan.starts {
-        let Some(job) = job(tx, &start.id) else { continue };
+        let Some(job) = view.job(start.id) else { continue };
         let of = |placement| {
             let devices = view.assigned(placement).into_iter();
             devices.map(|devices| JobTaskPlacement { node: view.nodes[placement.node].id.clone(), devices })
         };
         let mut places: Vec<_> = start.on.iter().flat_map(of).collect();
-        tracing::debug!(job = start.id, backfilled = start.backfilled, "a job starts");
+        tracing::debug!(job = %start.id, backfilled = start.backfilled, "a job starts");
         match places.pop_if(|_| job.spec.replica.is_some()) {
-            Some(place) => replicas::start(tx, &job, &place.node, place.devices)?,
-            None => begin::start(tx, &job, places)?,
+            Some(place) => replicas::start(tx, job, &place.node, place.devices)?,
+            None => begin::start(tx, job, places)?,
         }
     }
     for (gone, comes) in &plan.preempt {
-        let Some(job) = job(tx, gone) else { continue };
-        end(tx, &job, JobState::Pending, format!("preempted by job {comes}"))?;
+        let Some(job) = view.job(*gone) else { continue };
+        end(tx, job, JobState::Pending, format!("preempted by job {comes}"))?;
     }
     for stay in &plan.stays {
-        let Some(job) = job(tx, &stay.id) else { continue };
-        let cause = wait_cause(&job, &stay.reason, view.now);
+        let Some(job) = view.job(stay.id) else { continue };
+        let cause = wait_cause(job, &stay.reason, view.now);
         let is_in_line = cause == Some(WaitCause::Priority) && job.status.wait_cause == cause;
         if is_in_line && view.now.duration_since(job.meta.updated).unsigned_abs() < POSITION_UPDATE_INTERVAL {
             continue;
@@ -227,7 +225,7 @@ fn wait_cause<I>(job: &Job, reason: &PendingReason<I>, now: Timestamp) -> Option
         PendingReason::Quota(_) => Some(WaitCause::Quota),
         PendingReason::Blocked(_) if job.status.held => None,
         PendingReason::Blocked(_) if job.spec.begin.is_some_and(|begin| begin > now) => Some(WaitCause::BeginTime),
-        PendingReason::Blocked(_) if job.spec.singleton || !job.spec.depends.is_empty() => Some(WaitCause::Dependency),
+        PendingReason::Blocked(_) if waits_for_others(job) => Some(WaitCause::Dependency),
         _ => None,
     }
 }

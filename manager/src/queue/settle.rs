@@ -31,13 +31,13 @@ pub(crate) fn settle(
     now: Timestamp,
     uses: &DeviceUsageTracker,
 ) -> Result<Option<Timestamp>, StoreError> {
-    let open: Vec<Arc<Job>> = tx.jobs().iter().filter(|job| !job.status.state.is_final()).cloned().collect();
+    let open: Vec<&Arc<Job>> = tx.open_jobs().collect();
     // Check dependencies against the state before this pass: jobs that end below wake the queue again.
-    let others = JobStateIndex::of(tx);
-    let depends: Vec<DependencyStatus> = open.iter().map(|job| others.check_dependencies(job, now)).collect();
+    let others = JobStateIndex::of(tx, &open);
+    let open: Vec<_> = open.into_iter().map(|job| (job.clone(), others.check_dependencies(job, now))).collect();
     let mut wake: Option<Timestamp> = None;
     let mut alarm = |at: Timestamp| wake = Some(wake.map_or(at, |known: Timestamp| known.min(at)));
-    for (job, depends) in open.into_iter().zip(depends) {
+    for (job, depends) in open {
         if job.status.state == JobState::Running {
             preemptible_from(tx, &job).filter(|at| *at > now).into_iter().for_each(&mut alarm);
             if job.spec.replica.is_none() {
@@ -56,7 +56,6 @@ pub(crate) fn settle(
             [job.spec.deadline, begin, met, retry].into_iter().flatten().for_each(&mut alarm);
         }
     }
-    forget_old(tx, now)?;
     Ok(wake)
 }
 
@@ -332,20 +331,4 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
         status.nodes.clear();
         status.started = None;
     })
-}
-
-/// Removes jobs that ended long ago, with their containers. Sessions stay until their owners remove them.
-fn forget_old(tx: &mut Tx<'_>, now: Timestamp) -> Result<(), StoreError> {
-    let Some(hours) = tx.queue().map(|queue| queue.spec.keep_hours) else { return Ok(()) };
-    let span = Duration::from_secs(u64::from(hours) * 3600);
-    let old: Vec<Arc<Job>> = tx
-        .jobs()
-        .iter()
-        .filter(|job| {
-            let until = job.status.ended.and_then(|ended| ended.checked_add(span).ok());
-            job.status.state.is_final() && job.spec.session.is_none() && until.is_some_and(|until| until <= now)
-        })
-        .cloned()
-        .collect();
-    old.iter().try_for_each(|job| jobs::remove(tx, job))
 }

@@ -15,6 +15,7 @@ use hoist_proto::{
 use hoist_store::{StoreError, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
+use super::expiry::JobExpiry;
 use crate::{
     ProgressBroadcaster,
     control::{ControlApi, NoImages},
@@ -83,7 +84,9 @@ impl JobQueueFixture {
     pub(super) async fn run(&self) {
         for _ in 0..50 {
             let before = self.world.store.index();
-            super::pass(&self.world.store, &self.uses, &mut SweepTimer::new("test")).await.unwrap();
+            super::pass(&self.world.store, &self.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default())
+                .await
+                .unwrap();
             self.world.run().await;
             if self.world.store.index() == before {
                 return;
@@ -302,7 +305,7 @@ async fn the_result_of_a_job_counts_however_late_its_node_returns() {
     let drain = |node: &mut Node| node.spec.availability = hoist_proto::spec::Availability::Drain;
     lab.world.store.update(|tx| tx.modify::<Node>(&node, drain)).await.unwrap();
     lab.world.settle().await;
-    super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test")).await.unwrap();
+    super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default()).await.unwrap();
     lab.node(index, NodeState::Down).await;
     lab.world.clock.advance(Duration::from_secs(3600));
     lab.run().await;
@@ -431,7 +434,9 @@ async fn preempted_job_resumes_from_its_checkpoint_only_once() {
         let name = task().spec.checkpoint.clone().unwrap().name;
         let node = task().node.unwrap();
         let high = lab.submit("bob", JobSpec { priority: 10, ..job("high", 1) }).await.to_string();
-        super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test")).await.unwrap();
+        super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default())
+            .await
+            .unwrap();
         assert!(task().checkpoint_on_stop);
         lab.world
             .agent(|task| {
@@ -490,8 +495,26 @@ async fn usage_is_recorded_per_account() {
 async fn a_job_that_is_cancelled_before_an_agent_saw_it_ends() {
     let lab = JobQueueFixture::new(1, 2).await;
     lab.submit("ann", job("brief", 1)).await;
-    super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test")).await.unwrap();
+    super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default()).await.unwrap();
     lab.control.cancel_jobs(caller("ann"), "1").await.unwrap();
     lab.run().await;
     assert_eq!(lab.text(), "1 brief cancelled (cancelled)\n");
+}
+
+#[tokio::test]
+async fn a_finished_job_is_removed_with_its_service_after_keep_hours() {
+    let lab = JobQueueFixture::new(1, 2).await;
+    lab.submit("ann", job("short", 1)).await;
+    lab.submit("ann", job("long", 1)).await;
+    lab.run().await;
+    lab.finish("1", 0).await;
+    let (mut sweep, mut expiry) = (SweepTimer::new("test"), JobExpiry::default());
+    let mut jobs_after = async |seconds| {
+        lab.world.clock.advance(Duration::from_secs(seconds));
+        super::pass(&lab.world.store, &lab.uses, &mut sweep, &mut expiry).await.unwrap();
+        lab.world.store.view(|tables| (tables.jobs().len(), tables.removed_services().count()))
+    };
+    assert_eq!(jobs_after(7 * 24 * 3600 - 1).await, (2, 0));
+    assert_eq!(jobs_after(60).await, (1, 1));
+    assert_eq!(lab.text(), "2 long running\n");
 }

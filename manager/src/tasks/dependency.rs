@@ -162,10 +162,9 @@ pub(crate) fn updated_dependency<'a>(tables: &'a Tables, service: &Service, task
 
 /// Whether a service that should stop has to wait until the stopping services that depend on it have ended.
 pub(crate) fn stops_after_others(tables: &Tables, service: &Service) -> bool {
-    tables.services().iter().any(|other| {
+    tables.dependents_of(&service.spec.name).any(|other| {
         other.id != service.id
             && matches!(other.spec.lifecycle, ServiceLifecycle::Stopped | ServiceLifecycle::Removed)
-            && other.spec.depends_on.iter().any(|dependency| dependency.service == service.spec.name)
             && tables.tasks_of(&other.id).any(|task| may_be_running(tables, task) && !is_lost(tables, task))
     })
 }

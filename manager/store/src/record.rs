@@ -9,7 +9,7 @@ use hoist_proto::{
     },
     spec::{
         Attachment, Automation, Certificate, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue,
-        RecordMeta, Revision, Secret, Service, Task,
+        RecordMeta, Revision, Secret, Service, ServiceLifecycle, Task,
     },
 };
 use serde::{
@@ -69,10 +69,24 @@ pub enum RecordIndex {
     Node,
     /// The network on which a record was given addresses.
     Network,
+    /// The node of a task that has not ended.
+    ActiveOn,
+    /// The name of a service that a service depends on.
+    Dependency,
+    /// One of the [`subset`]s of a table.
+    Subset,
 }
 
 impl RecordIndex {
-    pub(crate) const COUNT: usize = Self::Network as usize + 1;
+    pub(crate) const COUNT: usize = Self::Subset as usize + 1;
+}
+
+/// The records that loops look for after most writes. Finished jobs stay in the tables for days, each with its service
+/// and tasks, so searching a whole table would take longer with every job that has ever run.
+pub(crate) mod subset {
+    pub(crate) const OPEN_JOBS: &str = "open";
+    pub(crate) const REMOVED_SERVICES: &str = "removed";
+    pub(crate) const QUEUED_SERVICES: &str = "queued";
 }
 
 /// A type that the store keeps a table of.
@@ -184,11 +198,17 @@ records! {
             let mut keys = named(&this.spec.name, this.spec.compose.as_ref().map(|origin| origin.project.as_str()));
             keys.extend(this.virtual_ips.iter().map(|given| (RecordIndex::Network, given.network.as_str())));
             keys.extend(this.mesh.iter().map(|mesh| (RecordIndex::Network, mesh.network.as_str())));
+            keys.extend(this.spec.depends_on.iter().map(|needed| (RecordIndex::Dependency, needed.service.as_str())));
+            let is_removed = this.spec.lifecycle == ServiceLifecycle::Removed;
+            keys.extend(is_removed.then_some((RecordIndex::Subset, subset::REMOVED_SERVICES)));
+            keys.extend(this.is_in_queue().then_some((RecordIndex::Subset, subset::QUEUED_SERVICES)));
             keys
         }),
     Task(Task, TaskId, tasks, unique: false, |this| {
         let mut keys = vec![(RecordIndex::Service, this.service.as_str())];
         keys.extend(this.node.as_ref().map(|node| (RecordIndex::Node, node.as_str())));
+        let active_on = this.node.as_ref().filter(|_| !this.status.state.is_final());
+        keys.extend(active_on.map(|node| (RecordIndex::ActiveOn, node.as_str())));
         keys.extend(this.project.as_deref().map(|project| (RecordIndex::Project, project)));
         keys.extend(this.addresses.iter().map(|given| (RecordIndex::Network, given.network.as_str())));
         keys
@@ -199,7 +219,11 @@ records! {
         |this| named(&this.spec.name, this.project.as_deref())),
     Secret(Secret, SecretId, secrets, unique: true, |this| named(&this.name, None)),
     Config(Config, ConfigId, configs, unique: true, |this| named(&this.name, None)),
-    Job(Job, JobId, jobs, unique: false, |this| named(&this.spec.name, None)),
+    Job(Job, JobId, jobs, unique: false, |this| {
+        let mut keys = named(&this.spec.name, None);
+        keys.extend((!this.status.state.is_final()).then_some((RecordIndex::Subset, subset::OPEN_JOBS)));
+        keys
+    }),
     Queue(Queue, ClusterId, queues, unique: false, |_this| Vec::new()),
     Attachment(Attachment, AttachmentId, attachments, unique: false,
         |this| vec![(RecordIndex::Network, this.network.as_str()), (RecordIndex::Node, this.node.as_str())]),

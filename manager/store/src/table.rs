@@ -14,7 +14,9 @@ use hoist_proto::{
     },
 };
 
-use crate::{AnyRecord, Record, RecordChange, RecordEvent, RecordIndex, RecordKind, texts::TaskStringInterner};
+use crate::{
+    AnyRecord, Record, RecordChange, RecordEvent, RecordIndex, RecordKind, record::subset, texts::TaskStringInterner,
+};
 
 /// All records of one kind, by their id and by the other keys under which they are found.
 #[derive(Debug, Clone)]
@@ -265,6 +267,31 @@ impl Tables {
     /// Returns the tasks that were assigned to a node.
     pub fn tasks_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks.by(RecordIndex::Node, node.as_str())
+    }
+
+    /// Returns the tasks on a node that have not ended.
+    pub fn active_tasks_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
+        self.tasks.by(RecordIndex::ActiveOn, node.as_str())
+    }
+
+    /// Returns the jobs that wait or run, in the order of their ids.
+    pub fn open_jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
+        self.jobs.by(RecordIndex::Subset, subset::OPEN_JOBS)
+    }
+
+    /// Returns the services that were removed, but still have a record.
+    pub fn removed_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.by(RecordIndex::Subset, subset::REMOVED_SERVICES)
+    }
+
+    /// Returns the services that are [in the queue](Service::is_in_queue).
+    pub fn queued_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.by(RecordIndex::Subset, subset::QUEUED_SERVICES)
+    }
+
+    /// Returns the services that depend on the one with this name.
+    pub fn dependents_of(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
+        self.services.by(RecordIndex::Dependency, name)
     }
 
     /// Returns every record of every kind.

@@ -51,9 +51,28 @@ impl Job {
 
     /// Returns the job's label: `12`, or `12_3` in an array.
     pub fn label(&self) -> String {
-        match &self.array {
-            Some(array) => format!("{}_{}", self.number, array.index),
-            None => self.number.to_string(),
+        JobLabel::of(self).to_string()
+    }
+}
+
+/// What users call a job: its number, and its index if it belongs to an array.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct JobLabel {
+    pub number: u64,
+    pub index: Option<u32>,
+}
+
+impl JobLabel {
+    pub fn of(job: &Job) -> Self {
+        Self { number: job.number, index: job.array.map(|array| array.index) }
+    }
+}
+
+impl std::fmt::Display for JobLabel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.index {
+            Some(index) => write!(f, "{}_{index}", self.number),
+            None => write!(f, "{}", self.number),
         }
     }
 }

@@ -37,6 +37,13 @@ pub struct Service {
     pub mesh: Option<MeshPorts>,
 }
 
+impl Service {
+    /// Returns whether the service has tasks that are subject to the queue, or may have some from its last definition.
+    pub fn is_in_queue(&self) -> bool {
+        self.previous.as_deref().into_iter().chain([&self.spec]).any(|spec| spec.task.queue.is_some())
+    }
+}
+
 /// The definition of a service, as a user sets it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -51,7 +51,7 @@ impl ControlApi {
                     let count = u32::try_from(kind.devices.len()).unwrap_or(u32::MAX);
                     shown.devices.insert(kind.name.clone(), count);
                 }
-                for job in tables.jobs().iter().filter(|job| job.status.state == JobState::Running) {
+                for job in tables.open_jobs().filter(|job| job.status.state == JobState::Running) {
                     let tasks = job.status.nodes.iter().filter(|id| **id == node.id).count() as u64;
                     shown.jobs += u32::from(tasks > 0);
                     shown.taken_nano_cpus += job.spec.each.nano_cpus.saturating_mul(tasks);

@@ -4,7 +4,7 @@ use hoist_proto::{
     clock::{Clock, ManualClock},
     id::{ClusterId, NodeId, ServiceId, TaskId},
     protocol::Protocol,
-    spec::{Cluster, ClusterSpec, RecordMeta, Service, ServiceSpec, Task, TaskState, TaskStatus},
+    spec::{Cluster, ClusterSpec, RecordMeta, Service, ServiceLifecycle, ServiceSpec, Task, TaskState, TaskStatus},
     text::Text,
 };
 use proptest::prelude::*;
@@ -83,6 +83,22 @@ async fn transaction_sees_its_own_writes_and_readers_see_them_after_commit() {
     assert_eq!(changed.meta.version, 2);
     assert_eq!(changed.meta.created, stored.meta.created);
     assert_eq!(changed.meta.updated, clock.now());
+}
+
+#[tokio::test]
+async fn records_enter_and_leave_the_subsets_of_their_tables() {
+    let (store, _) = store();
+    let (web, node) = (service("web"), NodeId::random());
+    let replica = Task { node: Some(node.clone()), ..task(&web) };
+    let counts = || store.view(|tables| (tables.active_tasks_on(&node).count(), tables.removed_services().count()));
+    store.update(|tx| tx.put(web.clone()).and_then(|()| tx.put(replica.clone()))).await.unwrap();
+    assert_eq!(counts(), (1, 0));
+    store.update(|tx| tx.modify::<Task>(&replica.id, |task| task.status.state = TaskState::Failed)).await.unwrap();
+    let remove = |service: &mut Service| service.spec.lifecycle = ServiceLifecycle::Removed;
+    store.update(|tx| tx.modify::<Service>(&web.id, remove)).await.unwrap();
+    assert_eq!(counts(), (0, 1));
+    store.update(|tx| tx.remove::<Service>(&web.id)).await.unwrap();
+    assert_eq!(counts(), (0, 0));
 }
 
 #[tokio::test]
