@@ -276,8 +276,13 @@ fn delegated_cgroup_limits_containers() {
     for _ in 0..2 {
         run(Command::new("kill").arg(user.daemon())).ok();
         assert!(wait_until(|| user.daemon().is_empty()));
+        // Read first, because another test's daemon may pass more controllers down meanwhile.
+        let available = read("cgroup.controllers");
         inside(&["run", "--rm", "busybox", "true"]).ok();
-        assert_eq!(read("cgroup.subtree_control"), read("cgroup.controllers"), "containers cannot be limited");
+        let enabled = read("cgroup.subtree_control");
+        for controller in available.split_whitespace() {
+            assert!(enabled.split_whitespace().any(|name| name == controller), "{controller} is not in {enabled:?}");
+        }
         assert!(!given.join("hoist-outside/hoist-outside").exists());
         let limited = inside(&["run", "--rm", "--memory", "64m", "busybox", "cat", "/sys/fs/cgroup/memory.max"]);
         if read("cgroup.controllers").contains("memory") {

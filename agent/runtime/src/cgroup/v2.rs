@@ -8,6 +8,10 @@ use hoist_toolbox::ids::AvailableIds;
 
 use super::{CgroupError, CgroupHierarchy, CgroupPath, layout::NON_CONTAINER_CGROUP, read, write};
 
+/// How often a cgroup's processes are moved out of it, before its controllers are left disabled.
+const MAX_EVACUATIONS: u32 = 50;
+const EVACUATION_PAUSE: Duration = Duration::from_millis(10);
+
 /// Creates a cgroup and its missing parents with all available controllers, and appends the new directories to `made`.
 pub(super) fn create_cgroup(
     hierarchy: &CgroupHierarchy,
@@ -41,13 +45,20 @@ fn enable_controllers(hierarchy: &CgroupHierarchy, dir: &Path) -> Result<(), Cgr
     let all: String = missing.iter().map(|name| format!("+{name} ")).collect();
     match write(&file, all.trim_end()) {
         Ok(()) => return Ok(()),
-        Err(CgroupError::Io { source, .. }) if source.raw_os_error() == Some(libc::EBUSY) => {
+        Err(error) if is_busy(&error) => {
             // Controllers cannot be enabled below a cgroup that has processes. Inside another engine's container, that
             // container's own processes are here; move them into a leaf, as users of that engine do by hand. An ordinary
             // user's daemon is itself in the cgroup that was given to the user.
             let is_users = AvailableIds::are_mapped() && dir == hierarchy.root();
             if is_users || is_namespace_root(dir) {
-                evacuate(dir)?;
+                // A process that is exiting cannot be moved, and one that forks meanwhile leaves its child behind.
+                for _ in 0..MAX_EVACUATIONS {
+                    evacuate(dir)?;
+                    match write(&file, all.trim_end()) {
+                        Err(error) if is_busy(&error) => std::thread::sleep(EVACUATION_PAUSE),
+                        _ => break,
+                    }
+                }
             }
         }
         Err(_) => {}
@@ -57,6 +68,10 @@ fn enable_controllers(hierarchy: &CgroupHierarchy, dir: &Path) -> Result<(), Cgr
         let _ = write(&file, &format!("+{name}"));
     }
     Ok(())
+}
+
+fn is_busy(error: &CgroupError) -> bool {
+    matches!(error, CgroupError::Io { source, .. } if source.raw_os_error() == Some(libc::EBUSY))
 }
 
 /// Returns whether a directory is the root of this process's cgroup namespace, and the process is in it.
