@@ -32,6 +32,8 @@ const MAX_HANDSHAKE_BYTES: usize = 256;
 const TIMER_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of packets that are processed before anything else is checked.
 const MAX_PACKETS_PER_BATCH: usize = 64;
+/// The size of the socket's buffers. One TCP connection's burst overflows the default of about 200 KiB.
+const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// If more sessions than this are started in a second, other machines must prove their address first.
 const HANDSHAKE_RATE_LIMIT: u64 = 1000;
 
@@ -118,11 +120,24 @@ pub(super) fn device(name: &str) -> io::Result<File> {
     Ok(file)
 }
 
+/// Enlarges a socket's buffers: beyond the machine's limit if this process may, otherwise up to it.
+fn enlarge_buffers(socket: &UdpSocket) {
+    use nix::sys::socket::{setsockopt, sockopt};
+    let size = &SOCKET_BUFFER_BYTES;
+    let receiving =
+        setsockopt(socket, sockopt::RcvBufForce, size).or_else(|_| setsockopt(socket, sockopt::RcvBuf, size));
+    let sending = setsockopt(socket, sockopt::SndBufForce, size).or_else(|_| setsockopt(socket, sockopt::SndBuf, size));
+    if let Err(error) = receiving.and(sending) {
+        tracing::warn!(%error, "cannot enlarge the buffers of the encrypted tunnel");
+    }
+}
+
 impl UserspaceWireGuard {
     /// Starts the threads. `device` is a TUN device; the socket is bound in the calling thread's network namespace.
     pub(super) fn start(device: File, key: &PrivateKey, local: SocketAddr) -> io::Result<Self> {
         let socket = UdpSocket::bind(local)?;
         socket.set_nonblocking(true)?;
+        enlarge_buffers(&socket);
         let public = x25519::PublicKey::from(key.secret());
         let shared = Arc::new(TunnelShared {
             device,
