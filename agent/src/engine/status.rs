@@ -33,7 +33,7 @@ pub(super) fn from_container(container: &Container, before: &TaskStatus) -> Task
                 .filter(|error| !error.is_empty() && state.status == ContainerStatus::Restarting);
             status.exit_code = state.exit_code.filter(|_| state.status == ContainerStatus::Restarting);
             status.message = match state.status {
-                ContainerStatus::Paused => "paused".into(),
+                ContainerStatus::Paused => TaskStatus::PAUSED_MESSAGE.into(),
                 ContainerStatus::Restarting => {
                     format!("restarting after exit code {}", state.exit_code.unwrap_or_default()).into()
                 }

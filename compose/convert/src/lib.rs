@@ -212,7 +212,7 @@ fn one_service(
         spec,
         networks: network::keys(project, service),
         volumes: mounts::keys(service),
-        bound_to: bound_to(service),
+        bound_to: bound_to(project, service),
         chosen,
     }
 }
@@ -268,7 +268,7 @@ fn depends_on_label(service: &Service) -> String {
     service.depends_on.iter().map(one).collect::<Vec<_>>().join(",")
 }
 
-fn bound_to(service: &Service) -> Vec<String> {
+fn bound_to(project: &Project, service: &Service) -> Vec<String> {
     let modes = [&service.network_mode, &service.ipc, &service.pid, &service.uts, &service.cgroup];
     let shared = modes.into_iter().flatten().filter_map(|mode| mode.strip_prefix("service:")).map(str::to_owned);
     let mounts = service
@@ -276,7 +276,7 @@ fn bound_to(service: &Service) -> Vec<String> {
         .iter()
         .filter(|from| !from.starts_with("container:"))
         .map(|from| from.split(':').next().unwrap_or(from).to_owned());
-    let mut names: Vec<String> = shared.chain(mounts).collect();
+    let mut names: Vec<String> = shared.chain(mounts).chain(network::linked_services(project, service)).collect();
     names.sort();
     names.dedup();
     names

@@ -144,6 +144,12 @@ pub(super) fn links(project: &Project, service: &Service) -> Vec<String> {
     own.into_iter().chain(service.external_links.iter().cloned()).collect()
 }
 
+/// Returns the services whose containers [`links`] names.
+pub(super) fn linked_services(project: &Project, service: &Service) -> Vec<String> {
+    let links = if keys(project, service).is_empty() { service.links.as_slice() } else { &[] };
+    links.iter().map(|link| link.split(':').next().unwrap_or(link).to_owned()).collect()
+}
+
 fn to_services(project: &Project, service: &Service) -> Vec<String> {
     let link = |link: &String| {
         let (target, alias) = link.split_once(':').unwrap_or((link, link));

@@ -43,15 +43,19 @@ static MERGE_RULES: LazyLock<PatternTable<MergeRule>> = LazyLock::new(|| {
         ("services.*.deploy.placement.constraints", MergeRule::Unique(content_identity)),
         ("services.*.deploy.placement.preferences", MergeRule::Unique(content_identity)),
         ("services.*.device_cgroup_rules", MergeRule::Unique(content_identity)),
+        ("services.*.dns", MergeRule::Unique(content_identity)),
         ("services.*.dns_opt", MergeRule::Unique(content_identity)),
+        ("services.*.dns_search", MergeRule::Unique(content_identity)),
         ("services.*.expose", MergeRule::Unique(content_identity)),
         ("services.*.external_links", MergeRule::Unique(content_identity)),
         ("services.*.group_add", MergeRule::Unique(content_identity)),
         ("services.*.links", MergeRule::Unique(content_identity)),
         ("services.*.profiles", MergeRule::Unique(content_identity)),
         ("services.*.security_opt", MergeRule::Unique(content_identity)),
+        ("services.*.tmpfs", MergeRule::Unique(tmpfs_identity)),
         ("services.*.volumes_from", MergeRule::Unique(content_identity)),
         ("services.*.networks.*.aliases", MergeRule::Unique(content_identity)),
+        ("services.*.networks.*.link_local_ips", MergeRule::Unique(content_identity)),
         ("services.*.build.tags", MergeRule::Unique(content_identity)),
         ("services.*.build.platforms", MergeRule::Unique(content_identity)),
         ("networks.*.ipam.config", MergeRule::Unique(subnet_identity)),
@@ -212,6 +216,12 @@ fn field(node: &Node, name: &str) -> Option<String> {
 
 fn content_identity(node: &Node) -> String {
     node.to_json().to_string()
+}
+
+/// Returns the path without its options.
+fn tmpfs_identity(node: &Node) -> String {
+    let text = node.text().unwrap_or_default();
+    text.split(':').next().unwrap_or_default().to_owned()
 }
 
 fn port_identity(node: &Node) -> String {

@@ -163,6 +163,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
 fn word(task: &Task) -> &'static str {
     match task.status.state {
         TaskState::Running if task.status.is_restarting() => "restarting",
+        TaskState::Running if task.status.is_paused() => "paused",
         TaskState::Running if task.status.health == HealthState::Unhealthy => "unhealthy",
         TaskState::Running => "running",
         state if state < TaskState::Running => "created",

@@ -160,8 +160,8 @@ pub(crate) fn is_separated_from_companion(tables: &Tables, task: &Task) -> bool 
     })
 }
 
-/// Returns the containers whose namespaces or mounts the task's container shares, each with the project's service that
-/// creates it. A container that no service creates was made by hand, and the engine looks for it.
+/// Returns the containers that the task's container links or shares namespaces or mounts with, each with the project's
+/// service that creates it. A container that no service creates was made by hand, and the engine looks for it.
 fn companions<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = (&'a str, &'a Service)> {
     let container = &task.spec.container;
     let namespaces = &container.namespaces;
@@ -173,8 +173,9 @@ fn companions<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = (&
         NetworkMode::Container(name) => Some(name.as_str()),
         _ => None,
     };
-    let mounts = container.volumes_from.iter().map(|from| from.split(':').next().unwrap_or(from));
-    shared.chain(network).chain(mounts).filter_map(|name| {
+    let named = container.volumes_from.iter().chain(&container.links);
+    let named = named.map(|text| text.split(':').next().unwrap_or(text));
+    shared.chain(network).chain(named).filter_map(|name| {
         let project = task.project.as_ref()?;
         let mut services = tables.services().by(RecordIndex::Project, project);
         let service = services.find(|service| container_name(service, 1) == name)?;

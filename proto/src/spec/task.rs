@@ -375,6 +375,14 @@ impl TaskStatus {
         self.state == TaskState::Running && self.exit_code.is_some()
     }
 
+    /// The message of a task whose container is paused.
+    pub const PAUSED_MESSAGE: &str = "paused";
+
+    /// Returns whether the container is paused.
+    pub fn is_paused(&self) -> bool {
+        self.state == TaskState::Running && &*self.message == Self::PAUSED_MESSAGE
+    }
+
     /// Returns the state for lists and metrics, in which a container that is starting or restarting is not running.
     pub fn displayed_state(&self) -> TaskState {
         if self.is_awaiting_healthcheck() || self.is_restarting() { TaskState::Starting } else { self.state }

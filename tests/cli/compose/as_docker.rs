@@ -236,3 +236,49 @@ fn ps_uses_the_format_from_the_client_configuration() {
     host.hoist(&["up", "-d"]).ok();
     assert_eq!(host.hoist(&["compose", "ps"]).ok(), "NAMES\np-web-1\n");
 }
+
+#[test]
+fn env_flags_without_a_value_read_the_dotenv_file() {
+    let host = project("services: {web: {IDLE, environment: {A: file}}}");
+    host.write(".env", "A=dotenv\n");
+    host.hoist(&["up", "-d"]).ok();
+    for command in ["run", "exec"] {
+        assert_eq!(host.hoist(&["compose", command, "-T", "-e", "A", "web", "sh", "-c", "echo $A"]).ok(), "dotenv\n");
+    }
+}
+
+#[test]
+fn override_file_may_repeat_list_entries() {
+    let host = project("services: {web: {IDLE, dns: 10.0.0.1, dns_search: [a.test], tmpfs: [/t]}}");
+    let again = "services: {web: {dns: [10.0.0.1, 10.0.0.2], dns_search: a.test, tmpfs: '/t:size=1m'}}";
+    host.write("compose.override.yaml", again);
+    let web = config(&host)["services"]["web"].take();
+    let expected = serde_json::json!([["10.0.0.1", "10.0.0.2"], ["a.test"], ["/t:size=1m"]]);
+    assert_eq!(serde_json::json!([web["dns"], web["dns_search"], web["tmpfs"]]), expected);
+}
+
+#[test]
+fn links_work_on_the_default_bridge_and_follow_a_recreated_target() {
+    let host = project(
+        "services:
+  db: {IDLE, network_mode: bridge, environment: [VERSION]}
+  web: {IDLE, network_mode: bridge, links: ['db:base']}
+",
+    );
+    for version in ["1", "2"] {
+        host.write(".env", &format!("VERSION={version}\n"));
+        host.hoist(&["up", "-d"]).ok();
+        let script = "ping -c1 base >/dev/null && echo $BASE_ENV_VERSION";
+        assert_eq!(host.hoist(&["compose", "exec", "-T", "web", "sh", "-c", script]).ok().trim(), version);
+    }
+}
+
+#[test]
+fn ls_counts_paused_containers() {
+    let host = project("services: {web: {IDLE}, db: {IDLE}}");
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["compose", "pause", "db"]).ok();
+    assert!(wait_until(|| host.hoist(&["compose", "ls"]).ok().contains("paused(1), running(1)")));
+    host.hoist(&["compose", "unpause", "db"]).ok();
+    assert!(wait_until(|| host.hoist(&["compose", "ls"]).ok().contains("running(2)")));
+}

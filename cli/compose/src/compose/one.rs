@@ -26,7 +26,7 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Com
         engine::ExecArgs {
             detach: exec.detach,
             detach_keys: None,
-            env: exec.env.clone(),
+            env: project::complete_env_flags(&exec.env, known.project.as_ref()),
             env_files: Vec::new(),
             interactive: exec.interactive && !exec.detach,
             privileged: exec.privileged,

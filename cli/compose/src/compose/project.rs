@@ -15,6 +15,15 @@ use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
 
+/// Completes the `--env` flags that only name a variable with the project's value, which may come from `.env`.
+pub fn complete_env_flags(flags: &[String], project: Option<&Project>) -> Vec<String> {
+    let complete = |flag: &String| match project.and_then(|project| project.environment.get(flag)) {
+        Some(value) => format!("{flag}={value}"),
+        None => flag.clone(),
+    };
+    flags.iter().map(complete).collect()
+}
+
 /// Loads the project's files and prints their warnings.
 pub fn load_project(context: &Context, args: &ProjectArgs) -> Result<Project, Failure> {
     load_as(context, args, options(context, args)?)

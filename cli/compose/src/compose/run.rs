@@ -55,7 +55,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
     let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
-    let mut container = overlay(flags, &made)?;
+    let mut container = overlay(flags, &project, &made)?;
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
@@ -108,8 +108,8 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the service's container with the command line's settings applied.
-fn overlay(flags: &RunArgs, made: &OneOffContainer) -> Result<ContainerSpec, Failure> {
-    let over = given(flags)?;
+fn overlay(flags: &RunArgs, project: &Project, made: &OneOffContainer) -> Result<ContainerSpec, Failure> {
+    let over = given(flags, project)?;
     let mut container = made.container.clone();
     if let Some(name) = &flags.name {
         container.name.clone_from(name);
@@ -151,7 +151,7 @@ fn overlay(flags: &RunArgs, made: &OneOffContainer) -> Result<ContainerSpec, Fai
 }
 
 /// Parses the flags exactly as `hoist run` does.
-fn given(flags: &RunArgs) -> Result<ContainerSpec, Failure> {
+fn given(flags: &RunArgs, project: &Project) -> Result<ContainerSpec, Failure> {
     let mut words = vec!["hoist".to_owned(), "run".to_owned()];
     let mut add = |flag: &str, values: &[String]| {
         for value in values {
@@ -160,7 +160,7 @@ fn given(flags: &RunArgs) -> Result<ContainerSpec, Failure> {
     };
     add("publish", &flags.publish);
     add("volume", &flags.volume);
-    add("env", &flags.env);
+    add("env", &project::complete_env_flags(&flags.env, Some(project)));
     add("label", &flags.label);
     add("cap-add", &flags.cap_add);
     add("cap-drop", &flags.cap_drop);

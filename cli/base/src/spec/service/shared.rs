@@ -71,19 +71,26 @@ fn container(spec: &mut ContainerSpec, flags: &CommonServiceFlags) -> Result<(),
     health(spec, flags)
 }
 
-/// Applies the capability flags. An added capability is removed from the drop list, and vice versa.
+/// Applies the capability flags. An added capability is removed from the drop list, and vice versa. `RESET` empties the
+/// flag's own list first.
 fn capabilities(spec: &mut ContainerSpec, flags: &CommonServiceFlags) {
     let whole = |name: &String| {
         let upper = name.to_uppercase();
         if upper == "ALL" || upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") }
     };
-    for name in flags.cap_drop.iter().map(whole) {
+    let is_reset = |name: &String| name.eq_ignore_ascii_case("RESET");
+    for (names, list) in [(&flags.cap_drop, &mut spec.capability_drop), (&flags.cap_add, &mut spec.capability_add)] {
+        if names.iter().any(is_reset) {
+            list.clear();
+        }
+    }
+    for name in flags.cap_drop.iter().filter(|name| !is_reset(name)).map(whole) {
         spec.capability_add.retain(|added| *added != name);
         if !spec.capability_drop.contains(&name) {
             spec.capability_drop.push(name);
         }
     }
-    for name in flags.cap_add.iter().map(whole) {
+    for name in flags.cap_add.iter().filter(|name| !is_reset(name)).map(whole) {
         spec.capability_drop.retain(|dropped| *dropped != name);
         if !spec.capability_add.contains(&name) {
             spec.capability_add.push(name);

@@ -77,6 +77,10 @@ fn create_and_update_flags_produce_the_service_spec() {
     assert!(container.capability_drop.is_empty());
     assert_eq!(spec.endpoint_spec.as_ref().unwrap().ports.len(), 1);
     assert_eq!(spec.task_template.force_update, 1);
+
+    let args = UpdateCommandLine::parse_from(["update", "--cap-add", "RESET", "--cap-add", "NET_ADMIN", "web"]).args;
+    update(&mut spec, &args, &files(), &around).unwrap();
+    assert_eq!(spec.task_template.container_spec.unwrap().capability_add, ["CAP_NET_ADMIN"]);
 }
 
 #[test]
