@@ -204,7 +204,7 @@ impl StageLowering {
             }
             InstructionKind::Stopsignal(word) => {
                 let signal = self.expand(lower, instruction, word)?;
-                if signal.is_empty() || !signal.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-')) {
+                if signal.parse::<hoist_proto::signal::Signal>().is_err() {
                     return Err(lower.instruction_error(instruction, format!("{signal:?} is not a valid signal")));
                 }
                 self.stage.config.config.stop_signal = Some(signal);
