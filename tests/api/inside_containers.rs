@@ -245,3 +245,48 @@ fn archives_have_the_names_that_clients_expect() {
     host.hoist(&["cp", "box:/", "own"]).ok();
     assert!(host.path().join("own/etc/passwd").is_file());
 }
+
+#[test]
+fn exec_ends_although_a_background_process_holds_its_output() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["run", "-d", "--name", "box", "--stop-signal", "KILL", "busybox", "sleep", "1000"]).ok();
+    assert_eq!(host.hoist(&["exec", "box", "sh", "-c", "sleep 1000 & echo started; exit 3"]).code, 3);
+    // The reader begins after the grace period, and must still get everything.
+    let slow = r#""$0" exec box sh -c 'sleep 1000 & head -c 300000 /dev/zero' | (sleep 3; wc -c)"#;
+    assert_eq!(host.other("sh", &["-c", slow, crate::support::HOIST]).ok(), "300000\n");
+}
+
+#[test]
+fn host_name_resolves_after_joining_and_changing_networks() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["network", "create", "--subnet", "10.70.0.0/24", "other"]).ok();
+    host.hoist(&["run", "-d", "--name", "box", "-h", "one", "--stop-signal", "KILL", "busybox", "sleep", "1000"]).ok();
+    host.hoist(&["exec", "box", "sh", "-c", "echo 10.1.1.1 own >>/etc/hosts"]).ok();
+    host.hoist(&["network", "connect", "other", "box"]).ok();
+    host.hoist(&["network", "disconnect", "bridge", "box"]).ok();
+    let script = "hostname; hostname -i; grep -c own /etc/hosts";
+    let joined = host.hoist(&["run", "--rm", "--network", "container:box", "busybox", "sh", "-c", script]);
+    assert_eq!(joined.ok(), "one\n10.70.0.2\n1\n");
+}
+
+#[test]
+fn ports_on_an_internal_network_wait_for_another_one() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["network", "create", "--internal", "back"]).ok();
+    let run = "run -d --name box --network back -p 127.0.0.1:8080:80 --stop-signal KILL busybox sleep 1000";
+    let started = host.hoist(&run.split(' ').collect::<Vec<_>>());
+    assert!(started.stderr.contains("ports are not published until"), "{started:?}");
+    assert_eq!(host.hoist(&["port", "box"]).ok(), "");
+    host.hoist(&["network", "connect", "bridge", "box"]).ok();
+    assert_eq!(host.hoist(&["port", "box"]).ok(), "80/tcp -> 127.0.0.1:8080\n");
+}
+
+#[test]
+fn build_refuses_an_unknown_stop_signal() {
+    let host = TestHost::new();
+    host.write("Dockerfile", "FROM scratch\nSTOPSIGNAL SIGNOPE\n");
+    assert!(host.hoist(&["build", "."]).fails(1).contains("\"SIGNOPE\" is not a valid signal"));
+}

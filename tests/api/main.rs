@@ -16,4 +16,5 @@ mod events;
 mod http;
 mod inside_containers;
 mod load;
+mod mounts;
 mod python_sdk;

@@ -23,6 +23,9 @@ impl EngineInner {
                 done => done?,
             }
         }
+        if frozen {
+            self.publish(&handle, "pause", &[]);
+        }
         let record = handle.record();
         // If the image has been removed in the meantime, its variables are unknown.
         let image = self.options.images.get(&record.image_id).await;
@@ -45,11 +48,15 @@ impl EngineInner {
                 done => done?,
             }
         }
-        let image = image?;
-        self.publish_image_created(&image.id.to_string());
-        let more = [("comment", comment), ("imageID", image.id.to_string()), ("imageRef", name)];
-        self.publish(&handle, "commit", &more);
-        Ok(image)
+        if let Ok(image) = &image {
+            self.publish_image_created(&image.id.to_string());
+            let more = [("comment", comment), ("imageID", image.id.to_string()), ("imageRef", name)];
+            self.publish(&handle, "commit", &more);
+        }
+        if frozen {
+            self.publish(&handle, "unpause", &[]);
+        }
+        Ok(image?)
     }
 }
 

@@ -1,36 +1,47 @@
 //! Copies files into and out of containers, given by name: selects the file tree, and publishes events.
 
-use std::path::PathBuf;
-
-use hoist_proto::spec::MountKind;
 use tokio::io::AsyncRead;
 
+use crate::Result;
 use crate::container::ContainerHandle;
-use crate::files::{self, ContainerFileSource};
+use crate::files::{self, ContainerRoot};
 use crate::inner::EngineInner;
-use crate::model::{CopyOptions, PathStat};
-use crate::{EngineError, Result};
+use crate::model::{CopyOptions, CopyOwner, PathStat};
+use crate::rootfs::resolve_user;
 
 impl EngineInner {
-    fn place(&self, handle: &ContainerHandle, name: &str) -> ContainerFileSource {
-        let record = handle.record();
-        let source = |kind: MountKind, source: &str| match kind {
-            MountKind::Volume => self.options.volumes.inspect(source).ok().map(|volume| volume.mountpoint),
-            MountKind::Bind => Some(PathBuf::from(source)),
-            _ => None,
+    /// Opens a container's files for an access to `path`.
+    async fn open_files(
+        &self,
+        handle: &ContainerHandle,
+        name: &str,
+        path: &str,
+        writable: bool,
+    ) -> Result<ContainerRoot> {
+        let running = || {
+            let pid = handle.cell().state.pid;
+            pid.map(|pid| ContainerRoot::of_process(name, pid))
         };
-        let mounts = record.mounts.iter().filter_map(|planned| {
-            let mount = &planned.mount;
-            let path = source(mount.kind, mount.source.as_deref().unwrap_or_default())?;
-            Some((mount.target.clone(), path, mount.read_only))
-        });
-        let pid = handle.cell().state.pid;
-        ContainerFileSource { name: name.to_owned(), id: handle.id.to_string(), pid, mounts: mounts.collect() }
+        // Checked before the lock too, which a stop holds for its whole grace period.
+        if let Some(root) = running() {
+            return root;
+        }
+        let _op = handle.lock_operation().await?;
+        if let Some(root) = running() {
+            return root;
+        }
+        let root =
+            ContainerRoot { name: name.to_owned(), root: self.open_stopped_files(handle, path, writable).await? };
+        if writable {
+            files::check_writable(&root, path)?;
+        }
+        Ok(root)
     }
 
     pub(crate) async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {
         let handle = self.registry.find(name)?;
-        files::stat_path(&self.options.images, &self.place(&handle, name), path).await
+        // The response to `HEAD` has no room for a message, so an unavailable mount is left to the copy that follows.
+        files::stat_path(&self.open_files(&handle, name, "/", false).await?, path)
     }
 
     pub(crate) async fn copy_from(
@@ -39,7 +50,7 @@ impl EngineInner {
         path: &str,
     ) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
         let handle = self.registry.find(name)?;
-        let found = files::copy_from(&self.options.images, &self.place(&handle, name), path).await?;
+        let found = files::copy_from(self.open_files(&handle, name, path, false).await?, path)?;
         self.publish(&handle, "archive-path", &[]);
         Ok(found)
     }
@@ -52,17 +63,26 @@ impl EngineInner {
         options: CopyOptions,
     ) -> Result<()> {
         let handle = self.registry.find(name)?;
-        if handle.record().spec.read_only && !handle.status().is_up() {
-            return Err(EngineError::Conflict(format!("container {name}: its root file system is read-only")));
-        }
-        files::copy_to(&self.options.images, &self.place(&handle, name), path, source, options).await?;
+        let user = handle.record().effective.user.clone();
+        let owner = match options.owner {
+            CopyOwner::Root => Some((0, 0)),
+            CopyOwner::ContainerUser if !user.is_empty() => {
+                let user = resolve_user(&self.container_files(&handle).await?, &user, &[])?;
+                Some((user.uid, user.gid))
+            }
+            CopyOwner::ContainerUser | CopyOwner::Archive => None,
+        };
+        let place = self.open_files(&handle, name, path, true).await?;
+        files::copy_to(place, path, source, options.no_overwrite_dir_non_dir, owner).await?;
         self.publish(&handle, "extract-to-dir", &[]);
         Ok(())
     }
 
     pub(crate) async fn export(&self, name: &str) -> Result<Box<dyn AsyncRead + Send + Unpin>> {
         let handle = self.registry.find(name)?;
-        let stream = files::export(&self.options.images, &self.place(&handle, name)).await?;
+        // Only the container's own files, without its mounts.
+        let root = self.options.images.mount(handle.id.as_str(), false).await?;
+        let stream = files::export(ContainerRoot { name: name.to_owned(), root });
         self.publish(&handle, "export", &[]);
         Ok(stream)
     }

@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 use hoist_proto::id::ExecId;
 use hoist_proto::spec::Security;
@@ -17,6 +18,9 @@ use crate::rootfs::{LayerUnion, resolve_job_user, resolve_user};
 use crate::spec::{ProcessInput, capabilities, process, with_home};
 use crate::streams::{AttachedStreams, StreamKind};
 use crate::{EngineError, Result};
+
+/// How long the output of an exec's background processes is still passed on after it has exited, as in Docker.
+const BACKGROUND_OUTPUT_GRACE: Duration = Duration::from_secs(2);
 
 impl EngineInner {
     pub(crate) async fn exec_create(&self, name: &str, spec: ExecSpec) -> Result<ExecId> {
@@ -37,7 +41,7 @@ impl EngineInner {
         Ok(id)
     }
 
-    async fn container_files(&self, handle: &ContainerHandle) -> Result<LayerUnion> {
+    pub(crate) async fn container_files(&self, handle: &ContainerHandle) -> Result<LayerUnion> {
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
         Ok(LayerUnion::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect()))
     }
@@ -67,19 +71,23 @@ impl EngineInner {
         let attributes = [("execID", exec.id.to_string())];
         self.publish(&handle, &format!("exec_start: {}", exec.spec.command.join(" ")), &attributes);
         let engine = self.clone();
-        let channel = run.channel.clone();
+        let (channel, ending) = (run.channel.clone(), run.attached.output.ending());
         self.tasks.spawn(async move {
             let code = tokio::select! {
                 code = exit_code(&channel) => code,
                 () = engine.closing.cancelled() => return,
             };
-            let mut live = exec.live();
-            (live.pid, live.channel, live.terminal) = (None, None, None);
-            drop(live);
+            {
+                let mut live = exec.live();
+                (live.pid, live.channel, live.terminal) = (None, None, None);
+            }
             handle.cell().execs.retain(|other| *other != exec.id);
             exec.exit.send_replace(Some(code));
             let attributes = [("execID", exec.id.to_string()), ("exitCode", code.to_string())];
             engine.publish(&handle, "exec_die", &attributes);
+            drop(channel);
+            engine.closing.run_until_cancelled(tokio::time::sleep(BACKGROUND_OUTPUT_GRACE)).await;
+            ending.cancel();
         });
         Ok(run.attached)
     }

@@ -395,8 +395,18 @@ pub struct PathStat {
 pub struct CopyOptions {
     /// Refuses to replace a file by a directory, or a directory by a file.
     pub no_overwrite_dir_non_dir: bool,
-    /// Keeps the owners in the archive; otherwise the container's root owns the files.
-    pub copy_uid_gid: bool,
+    pub owner: CopyOwner,
+}
+
+/// Who owns the files that are copied into a container.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CopyOwner {
+    /// The owners that the archive names.
+    #[default]
+    Archive,
+    Root,
+    /// The container's user; the archive's owners if it has none.
+    ContainerUser,
 }
 
 /// The conditions of a prune, which removes stopped containers that match all of them.

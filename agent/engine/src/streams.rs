@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::Stream;
@@ -15,6 +16,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use crate::Result;
 
@@ -50,6 +52,10 @@ pub struct AttachedStreams {
 pub struct ProcessOutput {
     source: OutputSource,
     buffer: BytesMut,
+    /// Cancelled when the output is to end, even if a background process still holds it open.
+    ending: CancellationToken,
+    /// How much has been read since `ending`.
+    late_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -66,13 +72,46 @@ enum OutputSource {
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
+/// The most that two pipes can hold when a process exits. Anything more is from another process.
+const MAX_LATE_BYTES: usize = 2 << 20;
+
 impl ProcessOutput {
+    fn new(source: OutputSource) -> Self {
+        Self { source, buffer: BytesMut::new(), ending: CancellationToken::new(), late_bytes: 0 }
+    }
+
+    /// Returns the token that ends the output once everything already written has been read.
+    pub(crate) fn ending(&self) -> CancellationToken {
+        self.ending.clone()
+    }
+
     /// Returns the next piece of output, or `None` once the process has closed its output or ended.
     ///
     /// # Errors
     /// If the connection to the supervisor breaks.
     #[hoist_toolbox::boxed]
     pub async fn next(&mut self) -> Result<Option<OutputChunk>> {
+        if self.late_bytes >= MAX_LATE_BYTES {
+            return Ok(None);
+        }
+        let ending = self.ending();
+        let drained = async {
+            ending.cancelled().await;
+            // A read can be pending only because this task has to yield; it is polled again before this ends.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        };
+        let chunk = tokio::select! {
+            biased;
+            chunk = self.read() => chunk?,
+            () = drained => None,
+        };
+        if ending.is_cancelled() {
+            self.late_bytes += chunk.as_ref().map_or(0, |chunk| chunk.data.len());
+        }
+        Ok(chunk)
+    }
+
+    async fn read(&mut self) -> Result<Option<OutputChunk>> {
         self.buffer.reserve(READ_BUFFER_BYTES);
         match &mut self.source {
             OutputSource::Frames(stream) => loop {
@@ -211,7 +250,7 @@ impl AttachedStreams {
     pub(crate) fn from_supervisor(stream: UnixStream, stdin: bool, tty: bool) -> Self {
         let (read, write) = stream.into_split();
         Self {
-            output: ProcessOutput { source: OutputSource::Frames(read), buffer: BytesMut::new() },
+            output: ProcessOutput::new(OutputSource::Frames(read)),
             input: ContainerStdin { sink: StdinSink::Frames { stream: write, wanted: stdin } },
             tty,
         }
@@ -222,17 +261,13 @@ impl AttachedStreams {
         let receive = |fd: Option<OwnedFd>| fd.map(pipe::Receiver::from_owned_fd).transpose();
         let source = OutputSource::Pipes { stdout: receive(stdout)?, stderr: receive(stderr)? };
         let sink = stdin.map(pipe::Sender::from_owned_fd).transpose()?.map_or(StdinSink::Closed, StdinSink::Pipe);
-        Ok(Self {
-            output: ProcessOutput { source, buffer: BytesMut::new() },
-            input: ContainerStdin { sink },
-            tty: false,
-        })
+        Ok(Self { output: ProcessOutput::new(source), input: ContainerStdin { sink }, tty: false })
     }
 
     /// Connects to the master of the process's terminal.
     pub(crate) fn terminal(terminal: std::sync::Arc<AsyncFd<OwnedFd>>) -> Self {
         Self {
-            output: ProcessOutput { source: OutputSource::Terminal(terminal.clone()), buffer: BytesMut::new() },
+            output: ProcessOutput::new(OutputSource::Terminal(terminal.clone())),
             input: ContainerStdin { sink: StdinSink::Terminal(terminal) },
             tty: true,
         }

@@ -95,6 +95,17 @@ pub fn hosts(hostname: &str, domainname: &str, addresses: &[IpAddr], extra: &[(S
     text
 }
 
+/// Returns a running container's `/etc/hosts` after its addresses have changed. Lines that it has added itself stay.
+pub fn update_hosts(text: &str, hostname: &str, domainname: &str, before: &[IpAddr], after: &[IpAddr]) -> String {
+    let names = own_names(hostname, domainname);
+    let only_in = |these: &[IpAddr], others: &[IpAddr]| -> Vec<String> {
+        these.iter().filter(|address| !others.contains(address)).map(|address| format!("{address}\t{names}")).collect()
+    };
+    let (gone, new) = (only_in(before, after), only_in(after, before));
+    let kept = text.lines().filter(|line| !gone.iter().any(|old| old == line));
+    kept.chain(new.iter().map(String::as_str)).flat_map(|line| [line, "\n"]).collect()
+}
+
 /// Returns the full name first, then the short one that programs look up. The domain can be part of the host name, or
 /// be given separately.
 fn own_names(hostname: &str, domainname: &str) -> String {

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
-use hoist_proto::spec::PublishedPort;
+use hoist_proto::spec::{PortSpec, PublishedPort};
 use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
@@ -37,6 +37,9 @@ pub(crate) struct ContainerNetworkRecord {
     pub(crate) sandbox: bool,
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) ports: Vec<PublishedPort>,
+    /// The ports that are published whenever the container is on a network that the host can reach.
+    #[serde(default)]
+    pub(crate) requested_ports: Vec<PortSpec>,
     pub(crate) dns: DnsConfig,
     pub(crate) unhealthy: bool,
 }

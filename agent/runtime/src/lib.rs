@@ -8,6 +8,7 @@
 //! - [`checkpoint`]: saves a container's processes to a directory, and restores them from it.
 //! - [`seccomp`]: system call filters, compiled here, and the default profile.
 //! - [`cli`]: the command line that other engines use (`hoist oci create|start|…`).
+//! - [`file_tree`]: the files of a container that is not running, with its mounts.
 //! - [`inherit`]: descriptors and settings that a process takes over when it starts.
 //! - [`memory`]: returns freed memory from the allocator to the kernel.
 //! - [`supervisor`]: the small process that outlives the daemon, and holds a container's streams and exit code.
@@ -19,6 +20,7 @@ pub mod cgroup;
 pub mod checkpoint;
 pub mod cli;
 pub mod container;
+pub mod file_tree;
 mod guard;
 mod hooks;
 pub mod inherit;

@@ -5,32 +5,27 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use hoist_image::ImageStore;
 use hoist_image::archive::{ArchiveError, ArchiveOptions, archive};
 use hoist_image::unpack::{UnpackError, UnpackOptions, unpack};
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, readlinkat, statat};
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, ResolveFlags, StatVfsMountFlags, fstat, fstatvfs, openat2, readlinkat, statat,
+};
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::ContainerFileSource;
-use super::root::{RootedPath, clean};
-use crate::model::{CopyOptions, PathStat};
+use super::root::{ContainerRoot, clean};
+use crate::model::PathStat;
 use crate::{EngineError, Result};
 
 /// Size of the buffer between the archive's writer and its reader, in bytes.
 const ARCHIVE_PIPE_BYTES: usize = 256 << 10;
 
-/// Returns the status of a path. A symbolic link at its end is not followed, but its target is included.
-pub(crate) async fn stat_path(images: &ImageStore, place: &ContainerFileSource, path: &str) -> Result<PathStat> {
-    let found = place.find(images, path, false).await?;
-    stat_found_path(place, &found, path)
-}
-
-/// Returns the status of a resolved path. A path written in directory form must be a directory.
-fn stat_found_path(place: &ContainerFileSource, found: &RootedPath, path: &str) -> Result<PathStat> {
-    let stat = stat_at(&found.root, &found.path, follows(path)).map_err(|error| missing(place, path, error))?;
+/// Returns the status of a path. A symbolic link at its end is not followed, but its target is included. A path written
+/// in directory form must be a directory.
+pub(crate) fn stat_path(place: &ContainerRoot, path: &str) -> Result<PathStat> {
+    let stat = stat_at(&place.root, &clean(path), follows(path)).map_err(|error| missing(place, path, error))?;
     if follows(path) && !FileType::from_raw_mode(stat.mode).is_dir() {
         return Err(EngineError::InvalidParameter(format!("{path} of container {}: not a directory", place.name)));
     }
@@ -38,13 +33,8 @@ fn stat_found_path(place: &ContainerFileSource, found: &RootedPath, path: &str) 
 }
 
 /// Returns a file or directory as an archive, whose entries begin with the path's last name.
-pub(crate) async fn copy_from(
-    images: &ImageStore,
-    place: &ContainerFileSource,
-    path: &str,
-) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
-    let found = place.find(images, path, false).await?;
-    let stat = stat_found_path(place, &found, path)?;
+pub(crate) fn copy_from(place: ContainerRoot, path: &str) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
+    let stat = stat_path(&place, path)?;
     let name = match (path.ends_with("/."), clean(path).file_name()) {
         (false, Some(name)) => name.as_bytes().to_vec(),
         // Clients rename the root by replacing this slash.
@@ -52,46 +42,43 @@ pub(crate) async fn copy_from(
         _ => b".".to_vec(),
     };
     let options = ArchiveOptions { name, follow: follows(path), ..ArchiveOptions::default() };
-    Ok((stat, stream(place, found.root, found.path, options)))
+    Ok((stat, stream(place, clean(path), options)))
 }
 
-/// Returns an archive of the container's whole file system, without its mounts.
-pub(crate) async fn export(
-    images: &ImageStore,
-    place: &ContainerFileSource,
-) -> Result<Box<dyn AsyncRead + Send + Unpin>> {
-    let root = images.mount(&place.id, false).await?;
-    Ok(stream(place, root, PathBuf::new(), ArchiveOptions::default()))
+/// Returns the whole tree as an archive.
+pub(crate) fn export(place: ContainerRoot) -> Box<dyn AsyncRead + Send + Unpin> {
+    stream(place, PathBuf::new(), ArchiveOptions::default())
 }
 
-/// Unpacks an archive into an existing directory.
-pub(crate) async fn copy_to(
-    images: &ImageStore,
-    place: &ContainerFileSource,
-    path: &str,
-    source: Box<dyn AsyncRead + Send + Unpin>,
-    options: CopyOptions,
-) -> Result<()> {
-    let found = place.find(images, path, true).await?;
-    if found.read_only {
+/// Refuses a directory on a read-only mount.
+pub(crate) fn check_writable(place: &ContainerRoot, path: &str) -> Result<()> {
+    let (flags, resolve) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS);
+    let mount =
+        openat2(&place.root, Path::new("/").join(clean(path)), flags, Mode::empty(), resolve).and_then(fstatvfs);
+    if mount.map_err(|error| missing(place, path, error))?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Err(EngineError::Conflict(format!("{path} of container {} is mounted read only", place.name)));
     }
-    let stat = stat_at(&found.root, &found.path, true).map_err(|error| missing(place, path, error))?;
+    Ok(())
+}
+
+/// Unpacks an archive into an existing directory. `owner` replaces the users and groups that the archive names.
+pub(crate) async fn copy_to(
+    place: ContainerRoot,
+    path: &str,
+    source: Box<dyn AsyncRead + Send + Unpin>,
+    no_overwrite_dir_non_dir: bool,
+    owner: Option<(u32, u32)>,
+) -> Result<()> {
+    let stat = stat_at(&place.root, &clean(path), true).map_err(|error| missing(&place, path, error))?;
     if !FileType::from_raw_mode(stat.mode).is_dir() {
         return Err(EngineError::InvalidParameter(format!(
             "extraction point is not a directory: {path} of container {}",
             place.name
         )));
     }
-    let unpacking = UnpackOptions {
-        whiteouts: false,
-        base: found.path,
-        no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir,
-        owner: (!options.copy_uid_gid).then_some((0, 0)),
-    };
+    let unpacking = UnpackOptions { whiteouts: false, base: clean(path), no_overwrite_dir_non_dir, owner };
     let reader = BufReader::with_capacity(ARCHIVE_PIPE_BYTES, SyncIoBridge::new(source));
-    let root = found.root;
-    match blocking(move || unpack(root.as_fd(), reader, &unpacking)).await {
+    match blocking(move || unpack(place.root.as_fd(), reader, &unpacking)).await {
         Ok(_) => Ok(()),
         Err(error @ (UnpackError::OverDirectory(_) | UnpackError::OverNonDirectory(_))) => {
             Err(EngineError::InvalidParameter(error.to_string()))
@@ -139,7 +126,7 @@ fn link_target(file: &OwnedFd, path: &Path) -> rustix::io::Result<String> {
     Ok(format!("/{}", clean(&whole.to_string_lossy()).display()))
 }
 
-fn missing(place: &ContainerFileSource, path: &str, error: rustix::io::Errno) -> EngineError {
+fn missing(place: &ContainerRoot, path: &str, error: rustix::io::Errno) -> EngineError {
     use rustix::io::Errno;
     match error {
         Errno::NOENT | Errno::NOTDIR | Errno::LOOP => place.no_such_path(path),
@@ -152,13 +139,11 @@ fn missing(place: &ContainerFileSource, path: &str, error: rustix::io::Errno) ->
 
 /// Writes the archive in the background, so that a slow reader delays nothing else. An error cuts the stream short.
 fn stream(
-    place: &ContainerFileSource,
-    root: OwnedFd,
+    ContainerRoot { name, root }: ContainerRoot,
     path: PathBuf,
     options: ArchiveOptions,
 ) -> Box<dyn AsyncRead + Send + Unpin> {
     let (reader, writer) = tokio::io::duplex(ARCHIVE_PIPE_BYTES);
-    let name = place.name.clone();
     let bridge = SyncIoBridge::new(writer);
     tokio::task::spawn_blocking(move || match write(root.as_fd(), &path, &options, bridge) {
         // The reader has closed the stream and needs no message.

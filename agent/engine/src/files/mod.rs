@@ -8,5 +8,5 @@ mod copy;
 mod root;
 
 pub(crate) use changes::without_mount_points;
-pub(crate) use copy::{copy_from, copy_to, export, stat_path};
-pub(crate) use root::ContainerFileSource;
+pub(crate) use copy::{check_writable, copy_from, copy_to, export, stat_path};
+pub(crate) use root::ContainerRoot;

@@ -1,67 +1,32 @@
-//! Opens a container's file tree as a directory.
+//! A container's file tree as an open directory.
 
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
-use hoist_image::ImageStore;
-use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::fs::{Mode, OFlags};
 
 use crate::{EngineError, Result};
 
-/// The container whose files are requested.
-#[derive(Debug, Clone)]
-pub(crate) struct ContainerFileSource {
+/// The files of a container, with its mounts.
+#[derive(Debug)]
+pub(crate) struct ContainerRoot {
     /// The name that the caller used, for error messages.
     pub name: String,
-    pub id: String,
-    /// The first process, if the container runs.
-    pub pid: Option<i32>,
-    /// Directories of the host that are mounted: path in the container, path on the host, read-only.
-    pub mounts: Vec<(String, PathBuf, bool)>,
-}
-
-/// An open directory and a path in it.
-#[derive(Debug)]
-pub(crate) struct RootedPath {
     pub root: OwnedFd,
-    /// The path relative to `root`.
-    pub path: PathBuf,
-    pub read_only: bool,
 }
 
-impl ContainerFileSource {
-    /// Opens the tree that contains `path`. For a running container, that is what its processes see; otherwise its
-    /// layers, or the volume that would be mounted there.
-    pub(crate) async fn find(&self, images: &ImageStore, path: &str, writable: bool) -> Result<RootedPath> {
-        let path = clean(path);
-        if let Some(pid) = self.pid {
-            let root = open_dir(&PathBuf::from(format!("/proc/{pid}/root")))?;
-            return Ok(RootedPath { root, path, read_only: false });
-        }
-        let covering = self
-            .mounts
-            .iter()
-            .filter_map(|(target, source, read_only)| {
-                let rest = path.strip_prefix(clean(target)).ok()?;
-                Some((target.len(), source, rest.to_owned(), *read_only))
-            })
-            .max_by_key(|(length, ..)| *length);
-        match covering {
-            Some((_, source, rest, read_only)) if source.is_dir() => {
-                Ok(RootedPath { root: open_dir(source)?, path: rest, read_only })
-            }
-            _ => Ok(RootedPath { root: images.mount(&self.id, writable).await?, path, read_only: false }),
-        }
+impl ContainerRoot {
+    /// Opens the tree that a running container's process sees.
+    pub(crate) fn of_process(name: &str, pid: i32) -> Result<Self> {
+        let path = format!("/proc/{pid}/root");
+        let root = rustix::fs::open(&path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+            .map_err(|error| EngineError::Internal(format!("cannot open {path}: {error}")))?;
+        Ok(Self { name: name.to_owned(), root })
     }
 
-    pub(crate) fn no_such_path(&self, path: &str) -> EngineError {
+    pub(super) fn no_such_path(&self, path: &str) -> EngineError {
         EngineError::NoSuchPath { container: self.name.clone(), path: path.to_owned() }
     }
-}
-
-fn open_dir(path: &Path) -> Result<OwnedFd> {
-    openat(CWD, path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
-        .map_err(|error| EngineError::Internal(format!("cannot open {}: {error}", path.display())))
 }
 
 /// Returns the path relative to the root, without `.` and without any `..` that leads above it.

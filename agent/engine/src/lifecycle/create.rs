@@ -58,6 +58,10 @@ impl EngineInner {
         if !spec.ports.is_empty() || spec.publish_all {
             // A published port that cannot be reached looks fine otherwise, so the user needs a warning.
             warnings.extend(self.options.networks.warnings().await);
+            if self.has_only_internal_networks(&spec).await {
+                warnings
+                    .push("ports are not published until the container is on a network that is not internal".into());
+            }
         }
         warnings.extend(mounts::api_socket::other_engine_warning(&spec, self.options.api_socket.as_deref()));
         self.choose_runtime(&mut spec)?;
@@ -67,8 +71,14 @@ impl EngineInner {
         if wanted.is_none() {
             warnings.extend(hoist_image::Platform::host().warning(&image.config.platform()));
         }
-        let host = hoist_toolbox::host_name();
-        let effective = effective(&spec, &image.config.config, id, &host)?;
+        let shared_name = match &spec.network_mode {
+            // The other container's `/etc/hosts` is used, which resolves only that name.
+            NetworkMode::Container(other) if spec.namespaces.uts != NamespaceMode::Host => {
+                self.registry.find(other)?.record().effective.hostname.clone()
+            }
+            _ => hoist_toolbox::host_name(),
+        };
+        let effective = effective(&spec, &image.config.config, id, &shared_name)?;
         // Reports invalid limits and profiles now, not at the first start.
         limits(&spec.resources, spec.oom_kill_disable, &find_blocks(&spec.resources))?;
         let capabilities = capabilities(&spec.security)?;

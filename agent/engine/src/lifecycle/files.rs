@@ -1,5 +1,6 @@
 //! Files that the engine puts into containers: host names, secrets and configs, and the first contents of a volume.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -90,6 +91,21 @@ async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endp
     let ipv6 = endpoints.iter().any(|endpoint| endpoint.ipv6.is_some());
     let domain = spec.domainname.as_deref().unwrap_or_default();
     Ok(files::hosts(&record.effective.hostname, domain, &addresses(endpoints), &extra, ipv6))
+}
+
+/// Updates the container's own entries in `/etc/hosts` after its networks have changed from `before`. The change of
+/// networks stands even if this fails.
+pub(super) async fn update_hosts(engine: &EngineInner, handle: &ContainerHandle, before: &[Endpoint]) {
+    let after = engine.options.networks.endpoints_of(handle.id.as_str()).await;
+    let (record, path) = (handle.record(), handle.paths().hosts);
+    let (name, domain) = (&record.effective.hostname, record.spec.domainname.as_deref().unwrap_or_default());
+    // Written in place, because the container has this inode mounted.
+    let written = fs_err::read_to_string(&path).and_then(|text| {
+        fs_err::write(&path, files::update_hosts(&text, name, domain, &addresses(before), &addresses(&after)))
+    });
+    if let Err(error) = written {
+        tracing::warn!(container = %record.name, %error, "cannot update /etc/hosts");
+    }
 }
 
 /// Removes names from the loopback entries of a hosts file. Debian maps a machine's own name to 127.0.1.1, where a
@@ -209,7 +225,7 @@ pub(super) async fn populate(
         let from = PathBuf::from(format!("/proc/self/fd/{}/.", dir.as_raw_fd()));
         let meta = fs_err::metadata(&from)?;
         if fs_err::read_dir(&from)?.next().is_some() {
-            copy_dir(&from, first.stage()?)?;
+            copy_dir(&from, first.stage()?, &mut HashMap::new())?;
             // The owner must be right even if the daemon dies after the commit, which changes the times again.
             copy_metadata(&from, &volume, &meta)?;
             first.commit(!is_temporary)?;
@@ -219,7 +235,8 @@ pub(super) async fn populate(
     Ok(blocking(copy).await?)
 }
 
-fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
+/// `linked` has the copy of each file with several names, by device and inode.
+fn copy_dir(from: &Path, to: &Path, linked: &mut HashMap<(u64, u64), PathBuf>) -> std::io::Result<()> {
     for entry in fs_err::read_dir(from)? {
         let entry = entry?;
         let (source, dest) = (entry.path(), to.join(entry.file_name()));
@@ -227,11 +244,19 @@ fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
         let kind = meta.file_type();
         if kind.is_dir() {
             fs_err::create_dir(&dest)?;
-            copy_dir(&source, &dest)?;
+            copy_dir(&source, &dest, linked)?;
         } else if kind.is_symlink() {
             fs_err::os::unix::fs::symlink(fs_err::read_link(&source)?, &dest)?;
         } else if kind.is_file() {
+            let inode = (meta.dev(), meta.ino());
+            // The volume's file system may have no hard links; a second copy will do.
+            if linked.get(&inode).is_some_and(|first| fs_err::hard_link(first, &dest).is_ok()) {
+                continue;
+            }
             fs_err::copy(&source, &dest)?;
+            if meta.nlink() > 1 {
+                linked.insert(inode, dest.clone());
+            }
         } else if kind.is_char_device() || kind.is_block_device() || kind.is_fifo() {
             let kind = rustix::fs::FileType::from_raw_mode(meta.mode());
             rustix::fs::mknodat(rustix::fs::CWD, &dest, kind, Mode::from_raw_mode(meta.mode()), meta.rdev())?;

@@ -18,6 +18,7 @@ mod run_as;
 mod shutdown;
 mod start;
 mod stop;
+mod stopped_files;
 mod update;
 
 pub(crate) use recover::recover;

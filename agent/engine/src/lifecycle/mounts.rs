@@ -39,7 +39,8 @@ pub(super) fn plan(
         mounts.push(mount.clone());
     }
     let mut planned = Vec::new();
-    for other in &spec.volumes_from {
+    // The last container that has a mount at a path provides it.
+    for other in spec.volumes_from.iter().rev() {
         let (name, mode) = other.split_once(':').unwrap_or((other, ""));
         if !matches!(mode, "" | "ro" | "rw") {
             return Err(EngineError::InvalidParameter(format!("invalid mode {mode:?} of volumes-from {other:?}")));
@@ -185,20 +186,54 @@ pub(super) fn unmount(engine: &EngineInner, record: &ContainerRecord) -> Vec<Pen
     told
 }
 
-/// Makes all sources available, and fills empty volumes from the image. `root` is the container's current file tree,
-/// `image` the original one. Also returns what must stay open until the container runs.
-pub(super) async fn prepare_sources(
-    engine: &EngineInner,
-    record: &ContainerRecord,
-    root: &LayerUnion,
-    image: &LayerUnion,
-) -> Result<(Vec<ReadyMount>, Vec<OpenedMountSource>)> {
-    let mut mounts = Vec::new();
-    let mut opened = Vec::new();
-    for PlannedMount { mount, .. } in &record.mounts {
+/// The container whose mounts are prepared.
+#[derive(Clone, Copy)]
+pub(super) struct SourceContext<'a> {
+    pub engine: &'a EngineInner,
+    pub record: &'a ContainerRecord,
+    /// The container's current files.
+    pub root: &'a LayerUnion,
+    pub image: &'a LayerUnion,
+    /// Whether the container has been started before.
+    pub has_run: bool,
+}
+
+impl SourceContext<'_> {
+    /// Makes all sources available. Also returns what must stay open until the container runs.
+    pub(super) async fn prepare_all(self) -> Result<(Vec<ReadyMount>, Vec<OpenedMountSource>)> {
+        let Self { record, root, .. } = self;
+        let (mut mounts, mut opened) = (Vec::new(), Vec::new());
+        for planned in &record.mounts {
+            mounts.extend(self.prepare(&planned.mount, &mut opened).await?);
+        }
+        if let Some(person) = &record.spec.run_as {
+            if person.node_files {
+                for dir in run_as::open_node_files(record, person).await? {
+                    // Directories that the node mounts later, such as homes on demand, must appear in the job too.
+                    mounts.push(dir.mount(BindOptions {
+                        recursive: true,
+                        propagation: "rslave".into(),
+                        ..BindOptions::default()
+                    })?);
+                    opened.push(dir);
+                }
+            }
+            mounts.extend(run_as::open_home(record, person, root, &mut opened).await);
+            run_as::check(record, root, &opened)?;
+        }
+        Ok((mounts, opened))
+    }
+
+    /// Makes one source available, and fills an empty volume from the image.
+    pub(super) async fn prepare(
+        self,
+        mount: &Mount,
+        opened: &mut Vec<OpenedMountSource>,
+    ) -> Result<Option<ReadyMount>> {
+        let Self { engine, record, root, image, has_run } = self;
         let source = mount.source.clone().unwrap_or_default();
         let target = mount.target.clone();
-        mounts.push(match mount.kind {
+        Ok(Some(match mount.kind {
             MountKind::Volume => {
                 let volumes = &engine.options.volumes;
                 let mut path = volumes.mount(&source, record.id.as_str())?;
@@ -212,7 +247,15 @@ pub(super) async fn prepare_sources(
                 // Containers that copy nothing wait here too, so that they never see a partly populated volume.
                 let (store, name) = (volumes.clone(), source.clone());
                 let first = blocking(move || store.first_copy(&name)).await?;
-                if let Some(first) = first.filter(|_| !mount.no_copy && root.is_dir(&target)) {
+                // A volume that the container has emptied stays empty, but a tmpfs is new at each start.
+                let is_tmpfs = || {
+                    volumes
+                        .inspect(&source)
+                        .is_ok_and(|volume| volume.options.get("type").is_some_and(|kind| kind == "tmpfs"))
+                };
+                if let Some(first) =
+                    first.filter(|_| !mount.no_copy && (!has_run || is_tmpfs()) && root.is_dir(&target))
+                {
                     super::files::populate(engine, record, &target, &path, first).await?;
                 }
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
@@ -262,25 +305,9 @@ pub(super) async fn prepare_sources(
                     _ => ReadyMount::Overlay { lower, target },
                 }
             }
-            MountKind::Npipe | MountKind::Cluster => continue,
-        });
+            MountKind::Npipe | MountKind::Cluster => return Ok(None),
+        }))
     }
-    if let Some(person) = &record.spec.run_as {
-        if person.node_files {
-            for dir in run_as::open_node_files(record, person).await? {
-                // Directories that the node mounts later, such as homes on demand, must appear in the job too.
-                mounts.push(dir.mount(BindOptions {
-                    recursive: true,
-                    propagation: "rslave".into(),
-                    ..BindOptions::default()
-                })?);
-                opened.push(dir);
-            }
-        }
-        mounts.extend(run_as::open_home(record, person, root, &mut opened).await);
-        run_as::check(record, root, &opened)?;
-    }
-    Ok((mounts, opened))
 }
 
 /// Returns the mount of a file or directory of the host, which is created if it is missing and the mount allows it.

@@ -84,6 +84,15 @@ impl EngineInner {
         }
     }
 
+    pub(super) async fn has_only_internal_networks(&self, spec: &ContainerSpec) -> bool {
+        for attachment in &spec.networks {
+            if !self.options.networks.inspect(&attachment.network).await.is_ok_and(|network| network.spec.internal) {
+                return false;
+            }
+        }
+        !spec.networks.is_empty()
+    }
+
     /// Connects a starting container to its networks.
     ///
     /// A network of the cluster is removed from this machine some time after its last container has left, which may be just

@@ -160,8 +160,10 @@ impl EngineInner {
             self.publish_connected(handle, &networks);
             Ok::<_, EngineError>((Some(attached.sandbox.path), attached.endpoints))
         };
+        let has_run = handle.cell().state.started_at.is_some();
+        let sources = mounts::SourceContext { engine: self, record, root: &root, image: &image, has_run };
         let prepare = async {
-            let (mut mounts, opened) = mounts::prepare_sources(self, record, &root, &image).await?;
+            let (mut mounts, opened) = sources.prepare_all().await?;
             mounts.extend(files::ready_files(self, record)?);
             let Some(run_as) = &record.spec.run_as else {
                 return Ok((mounts, opened, first_user(&root, record)?, Vec::new()));

@@ -6,7 +6,7 @@ use hoist_proto::spec::{NetworkAttachment, NetworkMode, Resources, RestartPolicy
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_toolbox::blocking;
 
-use super::network;
+use super::{files, network};
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::model::{ContainerStatus, UpdateOptions};
@@ -99,10 +99,12 @@ impl EngineInner {
             let mut requests = [network::connect_request(&record, &wish)?];
             self.request_cluster_addresses(&handle, &record, &mut requests).await?;
             let [request] = requests;
+            let before = self.options.networks.endpoints_of(handle.id.as_str()).await;
             if let Err(error) = self.options.networks.connect(handle.id.as_str(), request).await {
                 self.leave_cluster_network(&handle, &network);
                 return Err(error.into());
             }
+            files::update_hosts(self, &handle, &before).await;
         }
         record.spec.networks.push(wish);
         handle.rewrite(record)?;
@@ -137,7 +139,9 @@ impl EngineInner {
             record.spec.network_mode = NetworkMode::None;
         }
         if handle.status().is_up() {
+            let before = self.options.networks.endpoints_of(handle.id.as_str()).await;
             self.options.networks.disconnect(handle.id.as_str(), &network.id).await?;
+            files::update_hosts(self, &handle, &before).await;
             self.leave_cluster_network(&handle, &network);
         }
         handle.rewrite(record)?;

@@ -13,13 +13,13 @@ use crate::{EngineError, Result};
 
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Returns the settings that the container actually runs with. `host` is the machine's hostname, for containers that
-/// share it.
+/// Returns the settings that the container actually runs with. `shared_name` is the hostname of the machine or container
+/// whose namespace it joins, if any.
 pub(crate) fn effective(
     spec: &ContainerSpec,
     image: &ContainerConfig,
     id: &ContainerId,
-    host: &str,
+    shared_name: &str,
 ) -> Result<EffectiveConfig> {
     let entrypoint = spec.entrypoint.clone().or_else(|| image.entrypoint.clone()).unwrap_or_default();
     let command = match (&spec.command, &spec.entrypoint) {
@@ -37,10 +37,11 @@ pub(crate) fn effective(
         )));
     }
     let shares_host_name = spec.namespaces.uts == NamespaceMode::Host
-        || (spec.network_mode == NetworkMode::Host && spec.hostname.is_none());
+        || (spec.network_mode == NetworkMode::Host && spec.hostname.is_none())
+        || matches!(spec.network_mode, NetworkMode::Container(_));
     let hostname = match &spec.hostname {
         Some(name) if !name.is_empty() => name.clone(),
-        _ if shares_host_name => host.to_owned(),
+        _ if shares_host_name => shared_name.to_owned(),
         _ => id.short().to_owned(),
     };
     let mut labels = image.labels.clone();

@@ -121,11 +121,13 @@ fn ready(one: &ReadyMount) -> Mount {
         ReadyMount::Bind { source, target, options } => {
             let propagation = if options.propagation.is_empty() { "rprivate" } else { &options.propagation };
             let access = match (options.read_only, options.read_only_recursive) {
-                (true, true) => "rro",
-                (true, false) => "ro",
-                (false, _) => "rw",
+                (true, true) => Some("rro"),
+                (true, false) => Some("ro"),
+                // `rw` would make a source writable that the host has mounted read-only.
+                (false, _) => None,
             };
-            mount(target, "bind", source, [if options.recursive { "rbind" } else { "bind" }, propagation, access])
+            let kind = if options.recursive { "rbind" } else { "bind" };
+            mount(target, "bind", source, [kind, propagation].into_iter().chain(access))
         }
         ReadyMount::Tmpfs { target, options } => {
             // With a single id, all files belong to it, and no other owner can be named.

@@ -31,7 +31,10 @@ impl NetworkCore {
         let bridged = matches!(kinds.first(), Some(NetworkBackend::Bridge(_)));
         let result = self.open_sandbox(container, bridged, request.dns).and_then(|sandbox| {
             let endpoints = networks.into_iter().map(|r| self.join(container, r)).collect::<Result<Vec<_>, _>>()?;
-            let ports = self.publish_ports(container, &request.ports)?;
+            if let Some(held) = self.containers.get_mut(container) {
+                held.record.requested_ports = request.ports;
+            }
+            let ports = self.sync_requested_ports(container)?;
             self.start_name_server(container);
             self.save(container)?;
             Ok(AttachResult { sandbox, endpoints, ports })
@@ -111,7 +114,10 @@ impl NetworkCore {
     pub(crate) fn connect(&mut self, container: &str, request: ConnectRequest) -> Result<Endpoint, Error> {
         let before = self.containers.get(container).map(|c| self.target(&c.record));
         let endpoint = self.join(container, request)?;
-        let finish = self.retarget_ports(container, before.as_ref()).and_then(|()| self.save(container));
+        let finish = self
+            .retarget_ports(container, before.as_ref())
+            .and_then(|()| self.sync_requested_ports(container))
+            .and_then(|_| self.save(container));
         if let Err(error) = finish {
             let _ = self.leave(container, &endpoint.network);
             return Err(error);
@@ -129,7 +135,8 @@ impl NetworkCore {
         };
         let before = self.target(&held.record);
         let left = self.leave(container, &network.id);
-        let repointed = self.retarget_ports(container, Some(&before));
+        let repointed =
+            self.retarget_ports(container, Some(&before)).and_then(|()| self.sync_requested_ports(container));
         let routed = self.route(container);
         self.start_name_server(container);
         left.and(repointed).and(routed).and_then(|()| self.save(container))

@@ -34,6 +34,22 @@ impl NetworkCore {
         Ok(ports)
     }
 
+    /// Publishes the requested ports if the host can reach the container, and withdraws them if it cannot, as on an
+    /// internal network. Returns the ports that it has published.
+    pub(super) fn sync_requested_ports(&mut self, container: &str) -> Result<Vec<PublishedPort>, Error> {
+        let record = self.containers.get(container).map(|held| &held.record);
+        let Some(record) = record.filter(|record| !record.requested_ports.is_empty()) else { return Ok(Vec::new()) };
+        let target = self.target(record);
+        if target.ipv4.is_none() && target.ipv6.is_none() {
+            tracing::warn!(container, "ports are not published: the host cannot reach any of the container's networks");
+            self.unpublish_all(container)?;
+        } else if record.ports.is_empty() {
+            let requests = record.requested_ports.clone();
+            return self.publish_ports(container, &requests);
+        }
+        Ok(Vec::new())
+    }
+
     /// Redirects published ports if the network or address to which they lead has changed.
     pub(super) fn retarget_ports(&mut self, container: &str, before: Option<&PortTarget>) -> Result<(), Error> {
         let (Some(held), Some(before)) = (self.containers.get(container), before) else { return Ok(()) };

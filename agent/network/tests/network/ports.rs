@@ -231,11 +231,17 @@ fn publishing_respects_host_binding_and_internal_networks() {
         let spec = NetworkSpec { name: "back".into(), internal: true, ..NetworkSpec::default() };
         networks.create(spec).await.unwrap();
         let request = AttachRequest { ports: vec![port("8081:80")], ..on("back", "b") };
-        assert_eq!(
-            networks.attach("b", request).await.unwrap_err().to_string(),
-            "ports of container b cannot be published: it is not on a bridge network with external access"
-        );
-        assert!(networks.endpoints_of("b").await.is_empty());
+        assert!(networks.attach("b", request).await.unwrap().ports.is_empty());
+        assert!(!nft().contains("8081"));
+        networks.connect("b", connect("local", &["b"])).await.unwrap();
+        assert!(nft().contains("8081"));
+        networks.disconnect("b", "local").await.unwrap();
+        assert!(!nft().contains("8081"));
+        let request = AttachRequest { ports: vec![port("8081:80")], ..on("local", "c") };
+        networks.attach("c", request).await.unwrap();
+        let refused = networks.connect("b", connect("local", &["b"])).await.unwrap_err().to_string();
+        assert_eq!(refused, "port 127.0.0.1:8081/tcp is already in use by container c");
+        assert_eq!(networks.endpoints_of("b").await.len(), 1);
     });
 }
 

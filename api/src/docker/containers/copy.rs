@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use hoist_engine::{CopyOptions, PathStat};
+use hoist_engine::{CopyOptions, CopyOwner, PathStat};
 use tokio_util::io::ReaderStream;
 
 use crate::{
@@ -58,10 +58,13 @@ pub async fn put(
         let _ = axum::body::to_bytes(body, MAX_DISCARDED_BODY_BYTES).await;
         return Err(err.into());
     }
-    let options = CopyOptions {
-        no_overwrite_dir_non_dir: params.flag("noOverwriteDirNonDir"),
-        copy_uid_gid: params.flag("copyUIDGID"),
+    let owner = match params.text("owner") {
+        None if params.flag("copyUIDGID") => CopyOwner::ContainerUser,
+        None | Some("archive") => CopyOwner::Archive,
+        Some("root") => CopyOwner::Root,
+        Some(other) => return Err(ApiError::bad_request(format!("invalid owner {other:?}: expected archive or root"))),
     };
+    let options = CopyOptions { no_overwrite_dir_non_dir: params.flag("noOverwriteDirNonDir"), owner };
     state.engine.copy_to(&id, path(&params)?, Box::new(reader(body)), options).await?;
     Ok(StatusCode::OK)
 }

@@ -317,8 +317,8 @@ async fn copy(
     }
     let files: Vec<_> = changed.iter().map(|path| (rule.root.join(path), place(rule, path))).collect();
     let body = reader_body(std::io::Cursor::new(archive::pack(context, &to.id, &files).await?));
-    let request =
-        context.client.put(format!("/containers/{}/archive", to.id)).query("path", "/").flag("copyUIDGID", true);
+    let request = context.client.put(format!("/containers/{}/archive", to.id)).query("path", "/");
+    let request = request.query("owner", "archive").flag("copyUIDGID", true);
     Ok(request.stream(body, "application/x-tar").done().await?)
 }
 

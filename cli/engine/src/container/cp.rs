@@ -136,6 +136,8 @@ async fn into(cx: &Context, args: &CpArgs, from: CopyEndpoint, name: &str, to: &
             .put(path(&container, "archive"))
             .query("path", directory)
             .query("noOverwriteDirNonDir", "true")
+            .query("owner", if args.archive { "archive" } else { "root" })
+            // For daemons that do not know `owner`.
             .flag("copyUIDGID", args.archive)
     };
     let from = match from {

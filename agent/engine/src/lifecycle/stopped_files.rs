@@ -1,0 +1,97 @@
+//! Opens the files of a container that is not running, with its volumes and bind mounts in their places.
+
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use hoist_runtime::file_tree::{FileTree, TreeBind};
+use hoist_runtime::launch::Rootfs;
+use hoist_toolbox::blocking;
+
+use super::mounts::{self, SourceContext};
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::record::ContainerRecord;
+use crate::rootfs::LayerUnion;
+use crate::spec::{ReadyMount, clean};
+use crate::{EngineError, Result};
+
+impl EngineInner {
+    /// Returns the root of a stopped container's files; the caller holds `op`. A mount whose source is unavailable is
+    /// left out, unless `path` is in it.
+    pub(crate) async fn open_stopped_files(
+        &self,
+        handle: &ContainerHandle,
+        path: &str,
+        writable: bool,
+    ) -> Result<OwnedFd> {
+        let record = handle.record();
+        let root = self.assemble_files(handle, &record, path, writable).await;
+        // The tree has mounts of its own.
+        for (kind, action, actor) in mounts::unmount(self, &record) {
+            self.events.publish(kind, action, actor);
+        }
+        root
+    }
+
+    async fn assemble_files(
+        &self,
+        handle: &ContainerHandle,
+        record: &ContainerRecord,
+        path: &str,
+        writable: bool,
+    ) -> Result<OwnedFd> {
+        let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
+        let layers: Vec<_> = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.clone()).collect();
+        let (root, image) = (LayerUnion::new(layers.clone()), LayerUnion::new(snapshot.lower.clone()));
+        let has_run = handle.cell().state.started_at.is_some();
+        let context = SourceContext { engine: self, record, root: &root, image: &image, has_run };
+        let (mut binds, mut opened) = (Vec::new(), Vec::new());
+        for mount in record.mounts.iter().map(|planned| &planned.mount) {
+            match context.prepare(mount, &mut opened).await {
+                Ok(Some(ReadyMount::Bind { source, target, options })) => {
+                    let (recursive, read_only) = (options.recursive, options.read_only);
+                    binds.push(TreeBind { source, target: clean(&target).into(), recursive, read_only });
+                }
+                Ok(_) => {}
+                Err(error) if Path::new(&clean(path)).starts_with(clean(&mount.target)) => return Err(error),
+                Err(error) => tracing::warn!(container = %record.name, %error, "copying without {}", mount.target),
+            }
+        }
+        // A mount point cannot be replaced, and an archive of `/etc` would try.
+        if !writable {
+            let paths = handle.paths();
+            for (source, target) in [
+                (paths.hosts, "/etc/hosts"),
+                (paths.hostname, "/etc/hostname"),
+                (paths.resolv_conf, "/etc/resolv.conf"),
+            ] {
+                if source.exists() && binds.iter().all(|bind| bind.target != Path::new(target)) {
+                    binds.push(TreeBind { source, target: target.into(), recursive: false, read_only: true });
+                }
+            }
+        }
+        binds.sort_by_key(|bind| bind.target.components().count());
+        // A start has created the mount points. Reading then needs no writable mount, whose end would sync the disk.
+        let is_changed = writable || !has_run && !binds.is_empty();
+        let rootfs = if is_changed {
+            snapshot.allow_mount()?;
+            Rootfs::Overlay { lower: snapshot.lower, upper: snapshot.upper, work: snapshot.work, volatile: false }
+        } else {
+            Rootfs::ReadOnlyOverlay { lower: layers }
+        };
+        let tree = FileTree {
+            rootfs,
+            read_only: record.spec.read_only,
+            binds,
+            // Root must not create files in the directories of a job's user.
+            creates_missing: is_changed && record.spec.run_as.is_none(),
+            working_dir: record.effective.working_dir.clone().into(),
+            scratch: handle.dir.clone(),
+        };
+        let root = blocking(move || tree.open()).await;
+        drop(opened);
+        root.map_err(|error| {
+            EngineError::Internal(format!("cannot open the files of {}: {}", record.name, hoist_toolbox::chain(&error)))
+        })
+    }
+}
