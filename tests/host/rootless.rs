@@ -29,6 +29,21 @@ fn routes_are_served_at_ports_that_the_user_may_open() {
 }
 
 #[test]
+fn cp_reaches_the_mounts_of_a_stopped_container() {
+    for user in [TestUser::plain(64171), TestUser::new(64172, "tester:3200000:65536\n")] {
+        user.write("in", "in");
+        chown(user.home().join("in"), Some(user.id), Some(user.id)).unwrap();
+        let script = "cp /top/v/in /top/v/out; rm /etc/group";
+        user.hoist(&["create", "--name", "box", "-v", "vol:/top/v", "busybox", "sh", "-c", script]).ok();
+        user.hoist(&["cp", "in", "box:/top/v/"]).ok();
+        user.hoist(&["start", "-a", "box"]).ok();
+        user.hoist(&["cp", "box:/top", "top"]).ok();
+        assert_eq!(fs::read_to_string(user.home().join("top/v/out")).unwrap(), "in");
+        assert!(user.hoist(&["cp", "box:/etc/group", "group"]).fails(1).contains("/etc/group"));
+    }
+}
+
+#[test]
 fn single_id_mapping_runs_containers_and_user_owns_all_files() {
     let user = TestUser::plain(64101);
     assert_eq!(user.hoist(&["run", "--rm", "busybox", "id", "-u"]).ok(), "0\n");

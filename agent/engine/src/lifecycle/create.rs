@@ -71,6 +71,7 @@ impl EngineInner {
         if wanted.is_none() {
             warnings.extend(hoist_image::Platform::host().warning(&image.config.platform()));
         }
+        self.check_others(&spec)?;
         let shared_name = match &spec.network_mode {
             // The other container's `/etc/hosts` is used, which resolves only that name.
             NetworkMode::Container(other) if spec.namespaces.uts != NamespaceMode::Host => {
@@ -86,7 +87,6 @@ impl EngineInner {
             seccomp(&spec.security.seccomp, spec.security.privileged, &capabilities)?;
         }
         crate::logging::check(&spec.logging)?;
-        self.check_others(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
         // The scheduler has already placed a task on the node that has its volumes.

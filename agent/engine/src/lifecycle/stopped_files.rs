@@ -15,6 +15,20 @@ use crate::rootfs::LayerUnion;
 use crate::spec::{ReadyMount, clean};
 use crate::{EngineError, Result};
 
+/// Unmounts a container's volumes when dropped, even if the request is abandoned. An open tree has mounts of its own.
+struct MountedVolumes<'a> {
+    engine: &'a EngineInner,
+    record: &'a ContainerRecord,
+}
+
+impl Drop for MountedVolumes<'_> {
+    fn drop(&mut self) {
+        for (kind, action, actor) in mounts::unmount(self.engine, self.record) {
+            self.engine.events.publish(kind, action, actor);
+        }
+    }
+}
+
 impl EngineInner {
     /// Returns the root of a stopped container's files; the caller holds `op`. A mount whose source is unavailable is
     /// left out, unless `path` is in it.
@@ -24,22 +38,8 @@ impl EngineInner {
         path: &str,
         writable: bool,
     ) -> Result<OwnedFd> {
-        let record = handle.record();
-        let root = self.assemble_files(handle, &record, path, writable).await;
-        // The tree has mounts of its own.
-        for (kind, action, actor) in mounts::unmount(self, &record) {
-            self.events.publish(kind, action, actor);
-        }
-        root
-    }
-
-    async fn assemble_files(
-        &self,
-        handle: &ContainerHandle,
-        record: &ContainerRecord,
-        path: &str,
-        writable: bool,
-    ) -> Result<OwnedFd> {
+        let record = &*handle.record();
+        let _volumes = MountedVolumes { engine: self, record };
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
         let layers: Vec<_> = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.clone()).collect();
         let (root, image) = (LayerUnion::new(layers.clone()), LayerUnion::new(snapshot.lower.clone()));

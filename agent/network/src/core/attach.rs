@@ -31,6 +31,10 @@ impl NetworkCore {
         let bridged = matches!(kinds.first(), Some(NetworkBackend::Bridge(_)));
         let result = self.open_sandbox(container, bridged, request.dns).and_then(|sandbox| {
             let endpoints = networks.into_iter().map(|r| self.join(container, r)).collect::<Result<Vec<_>, _>>()?;
+            // On macvlan and ipvlan, the ports would be open to the whole LAN instead of where they were requested.
+            if !request.ports.is_empty() && endpoints.iter().all(|endpoint| endpoint.host_interface.is_none()) {
+                return Err(Error::NotPublishable(container.to_owned()));
+            }
             if let Some(held) = self.containers.get_mut(container) {
                 held.record.requested_ports = request.ports;
             }
