@@ -1,6 +1,6 @@
 """The groups "services", "failover" and "overlay" of benches/compare: clusters beside Docker's Swarm."""
 
-import json, os, re, shutil, subprocess, sys, time
+import json, os, re, shutil, subprocess, sys, tempfile, time
 
 import compare_peers as peers
 
@@ -174,13 +174,14 @@ class ClusterGroups:
         return made, end
 
     def docker_machine(self, bridge, number):
-        space, port, root = f"{bridge}-{number}", f"{bridge}{number}", f"{self.work}/dockerd-{number}"
+        space, port = f"{bridge}-{number}", f"{bridge}{number}"
+        # Several groups of one run each make their own cluster.
+        root = tempfile.mkdtemp(prefix="dockerd-", dir=self.work)
         self.sh("ip", "netns", "add", space)
         self.sh("ip", "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", space)
         self.sh("ip", "link", "set", port, "master", bridge, "up")
         for words in (["addr", "add", f"10.213.78.{number}/24", "dev", "eth0"], ["link", "set", "eth0", "up"], ["link", "set", "lo", "up"]):
             self.sh("ip", "-n", space, *words)
-        os.makedirs(root)
         daemon, host = peers.dockerd(root)
         env = {**os.environ, "DOCKER_HOST": host}
 
