@@ -269,17 +269,21 @@ fn host_name_resolves_after_joining_and_changing_networks() {
     let script = "hostname; hostname -i; grep -c own /etc/hosts";
     let joined = host.hoist(&["run", "--rm", "--network", "container:box", "busybox", "sh", "-c", script]);
     assert_eq!(joined.ok(), "one\n10.70.0.2\n1\n");
+    host.hoist(&["exec", "box", "truncate", "-s", "20000000", "/etc/hosts"]).ok();
+    host.hoist(&["network", "connect", "bridge", "box"]).ok();
+    assert_eq!(host.hoist(&["exec", "box", "stat", "-c", "%s", "/etc/hosts"]).ok(), "20000000\n");
 }
 
 #[test]
 fn ports_on_an_internal_network_wait_for_another_one() {
-    let host = TestHost::new();
+    let mut host = TestHost::new();
     host.busybox();
     host.hoist(&["network", "create", "--internal", "back"]).ok();
     let run = "run -d --name box --network back -p 127.0.0.1:8080:80 --stop-signal KILL busybox sleep 1000";
     let started = host.hoist(&run.split(' ').collect::<Vec<_>>());
     assert!(started.stderr.contains("ports are not published until"), "{started:?}");
     assert_eq!(host.hoist(&["port", "box"]).ok(), "");
+    host.restart_with(&[]);
     host.hoist(&["network", "connect", "bridge", "box"]).ok();
     assert_eq!(host.hoist(&["port", "box"]).ok(), "80/tcp -> 127.0.0.1:8080\n");
 }

@@ -28,9 +28,10 @@ fn copied_out(host: &TestHost, source: &str) -> String {
 
 #[test]
 fn volume_is_filled_with_hard_links_and_only_before_the_first_start() {
-    let host = host();
+    let mut host = host();
     let script = "stat -c %h /d/* 2>/dev/null; rm -f /d/*";
     assert_eq!(host.hoist(&["run", "--name", "box", "-v", "vol:/d", "data", "sh", "-c", script]).ok(), "2\n2\n");
+    host.restart_with(&[]);
     assert_eq!(hoist(&host, "start -a box").ok(), "");
     assert_eq!(hoist(&host, "run --rm -v vol:/d data ls /d").ok(), "f\nhard\n");
     hoist(&host, "volume create -o type=tmpfs -o device=tmpfs memory").ok();
@@ -90,7 +91,7 @@ fn cp_sees_every_mount_of_a_stopped_container() {
 }
 
 #[test]
-fn cp_writes_through_a_parent_into_mounts_and_does_without_a_missing_source() {
+fn cp_writes_through_a_parent_into_mounts_and_fails_only_if_it_needs_a_missing_source() {
     let host = host();
     host.write("bound/f", "");
     host.write("gone/f", "");
@@ -101,7 +102,10 @@ fn cp_writes_through_a_parent_into_mounts_and_does_without_a_missing_source() {
     hoist(&host, "cp in/. box:/top").ok();
     assert_eq!(fs::read_to_string(host.path().join("bound/new")).unwrap(), "new");
     assert_eq!(copied_out(&host, "box:/d/f"), "image\n");
-    assert!(hoist(&host, "cp in/b/new box:/gone/").fails(1).contains("bind source path does not exist"));
+    // Through a parent too, files would end up below the mount point, or be missing from the copy.
+    for command in ["cp in/b/new box:/gone/", "cp in/. box:/", "cp box:/ all"] {
+        assert!(hoist(&host, command).fails(1).contains("bind source path does not exist"), "{command}");
+    }
 }
 
 #[test]

@@ -6,18 +6,12 @@ use crate::Result;
 use crate::container::ContainerHandle;
 use crate::files::{self, ContainerRoot};
 use crate::inner::EngineInner;
+use crate::lifecycle::FileAccess;
 use crate::model::{CopyOptions, CopyOwner, PathStat};
 use crate::rootfs::resolve_user;
 
 impl EngineInner {
-    /// Opens a container's files for an access to `path`.
-    async fn open_files(
-        &self,
-        handle: &ContainerHandle,
-        name: &str,
-        path: &str,
-        writable: bool,
-    ) -> Result<ContainerRoot> {
+    async fn open_files(&self, handle: &ContainerHandle, name: &str, access: FileAccess<'_>) -> Result<ContainerRoot> {
         let running = || {
             let pid = handle.cell().state.pid;
             pid.map(|pid| ContainerRoot::of_process(name, pid))
@@ -30,9 +24,8 @@ impl EngineInner {
         if let Some(root) = running() {
             return root;
         }
-        let root =
-            ContainerRoot { name: name.to_owned(), root: self.open_stopped_files(handle, path, writable).await? };
-        if writable {
+        let root = ContainerRoot { name: name.to_owned(), root: self.open_stopped_files(handle, access).await? };
+        if let FileAccess::Write(path) = access {
             files::check_writable(&root, path)?;
         }
         Ok(root)
@@ -40,8 +33,7 @@ impl EngineInner {
 
     pub(crate) async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {
         let handle = self.registry.find(name)?;
-        // The response to `HEAD` has no room for a message, so an unavailable mount is left to the copy that follows.
-        files::stat_path(&self.open_files(&handle, name, "/", false).await?, path)
+        files::stat_path(&self.open_files(&handle, name, FileAccess::Stat).await?, path)
     }
 
     pub(crate) async fn copy_from(
@@ -50,7 +42,7 @@ impl EngineInner {
         path: &str,
     ) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
         let handle = self.registry.find(name)?;
-        let found = files::copy_from(self.open_files(&handle, name, path, false).await?, path)?;
+        let found = files::copy_from(self.open_files(&handle, name, FileAccess::Read(path)).await?, path)?;
         self.publish(&handle, "archive-path", &[]);
         Ok(found)
     }
@@ -72,7 +64,7 @@ impl EngineInner {
             }
             CopyOwner::ContainerUser | CopyOwner::Archive => None,
         };
-        let place = self.open_files(&handle, name, path, true).await?;
+        let place = self.open_files(&handle, name, FileAccess::Write(path)).await?;
         files::copy_to(place, path, source, options.no_overwrite_dir_non_dir, owner).await?;
         self.publish(&handle, "extract-to-dir", &[]);
         Ok(())

@@ -204,7 +204,6 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
         ("attach", &["error", "inner", "io", "model", "streams"]),
         ("build", &["apparmor", "error", "inner", "io", "model", "record", "rootfs", "selinux", "spec", "streams"]),
         ("commit", &["error", "inner", "model"]),
-        ("copy", &["container", "files", "inner", "model", "rootfs"]),
         ("exec", &["apparmor", "container", "error", "inner", "io", "model", "record", "rootfs", "spec", "streams"]),
         ("monitor", &["container", "error", "exec", "inner", "model"]),
         ("links", &["container", "error", "inner", "record"]),
@@ -228,6 +227,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
                 "cluster_networks",
             ],
         ),
+        ("copy", &["container", "files", "inner", "lifecycle", "model", "rootfs"]),
         (
             "engine",
             &[

@@ -1,6 +1,7 @@
 //! Files that the engine puts into containers: host names, secrets and configs, and the first contents of a volume.
 
 use std::collections::HashMap;
+use std::io::Read;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -21,6 +22,8 @@ use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// A larger `/etc/hosts` is not updated while its container runs.
+const MAX_HOSTS_BYTES: u64 = 16 << 20;
 
 /// Writes `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf` for a start. A container in another container's network
 /// uses that container's files.
@@ -99,11 +102,16 @@ pub(super) async fn update_hosts(engine: &EngineInner, handle: &ContainerHandle,
     let after = engine.options.networks.endpoints_of(handle.id.as_str()).await;
     let (record, path) = (handle.record(), handle.paths().hosts);
     let (name, domain) = (&record.effective.hostname, record.spec.domainname.as_deref().unwrap_or_default());
-    // Written in place, because the container has this inode mounted.
-    let written = fs_err::read_to_string(&path).and_then(|text| {
+    let update = || {
+        // The container can make the file as large as it likes.
+        let mut text = String::new();
+        if fs_err::File::open(&path)?.take(MAX_HOSTS_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_HOSTS_BYTES {
+            return Err(std::io::ErrorKind::FileTooLarge.into());
+        }
+        // Written in place, because the container has this inode mounted.
         fs_err::write(&path, files::update_hosts(&text, name, domain, &addresses(before), &addresses(&after)))
-    });
-    if let Err(error) = written {
+    };
+    if let Err(error) = update() {
         tracing::warn!(container = %record.name, %error, "cannot update /etc/hosts");
     }
 }

@@ -22,3 +22,4 @@ mod stopped_files;
 mod update;
 
 pub(crate) use recover::recover;
+pub(crate) use stopped_files::FileAccess;

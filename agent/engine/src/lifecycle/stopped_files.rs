@@ -29,15 +29,33 @@ impl Drop for MountedVolumes<'_> {
     }
 }
 
+/// Why a container's files are opened, with the path in the container.
+#[derive(Clone, Copy)]
+pub(crate) enum FileAccess<'a> {
+    Stat,
+    Read(&'a str),
+    Write(&'a str),
+}
+
+impl FileAccess<'_> {
+    /// Returns whether a copy would miss or misplace files without the mount at `target`.
+    fn needs_mount(self, target: &str) -> bool {
+        match self {
+            // The response to `HEAD` has no room for a message, so the error is left to the copy that follows.
+            Self::Stat => false,
+            Self::Read(path) | Self::Write(path) => {
+                let (path, target) = (clean(path), clean(target));
+                Path::new(&path).starts_with(&target) || Path::new(&target).starts_with(&path)
+            }
+        }
+    }
+}
+
 impl EngineInner {
     /// Returns the root of a stopped container's files; the caller holds `op`. A mount whose source is unavailable is
-    /// left out, unless `path` is in it.
-    pub(crate) async fn open_stopped_files(
-        &self,
-        handle: &ContainerHandle,
-        path: &str,
-        writable: bool,
-    ) -> Result<OwnedFd> {
+    /// left out, unless the access needs it.
+    pub(crate) async fn open_stopped_files(&self, handle: &ContainerHandle, access: FileAccess<'_>) -> Result<OwnedFd> {
+        let writable = matches!(access, FileAccess::Write(_));
         let record = &*handle.record();
         let _volumes = MountedVolumes { engine: self, record };
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
@@ -53,7 +71,7 @@ impl EngineInner {
                     binds.push(TreeBind { source, target: clean(&target).into(), recursive, read_only });
                 }
                 Ok(_) => {}
-                Err(error) if Path::new(&clean(path)).starts_with(clean(&mount.target)) => return Err(error),
+                Err(error) if access.needs_mount(&mount.target) => return Err(error),
                 Err(error) => tracing::warn!(container = %record.name, %error, "copying without {}", mount.target),
             }
         }
@@ -72,8 +90,8 @@ impl EngineInner {
         }
         binds.sort_by_key(|bind| bind.target.components().count());
         // A start has created the mount points. Reading then needs no writable mount, whose end would sync the disk.
-        let is_changed = writable || !has_run && !binds.is_empty();
-        let rootfs = if is_changed {
+        let needs_upper = writable || !has_run && !binds.is_empty();
+        let rootfs = if needs_upper {
             snapshot.allow_mount()?;
             Rootfs::Overlay { lower: snapshot.lower, upper: snapshot.upper, work: snapshot.work, volatile: false }
         } else {
@@ -84,7 +102,7 @@ impl EngineInner {
             read_only: record.spec.read_only,
             binds,
             // Root must not create files in the directories of a job's user.
-            creates_missing: is_changed && record.spec.run_as.is_none(),
+            creates_missing: needs_upper && record.spec.run_as.is_none(),
             working_dir: record.effective.working_dir.clone().into(),
             scratch: handle.dir.clone(),
         };
