@@ -146,8 +146,11 @@ fn dns_works_at_the_same_address_after_daemon_restart() {
         let inside = TestNamespace::new(&asker.sandbox.path);
         assert_eq!(inside.run(|| udp("web.", RecordType::A)), "[172.17.0.3]");
         drop(networks);
-        // The sockets are closed when the old daemon's last task ends.
-        while inside.run(|| TcpStream::connect(RESOLVER_ENDPOINT).is_ok()) {
+        // Each socket is closed when its task of the old daemon ends, in either order.
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+        let is_open = || TcpStream::connect(RESOLVER_ENDPOINT).is_ok() || UdpSocket::bind("0.0.0.0:61053").is_err();
+        while inside.run(is_open) {
+            assert!(std::time::Instant::now() < deadline, "the old daemon's sockets are still open");
             tokio::task::yield_now().await;
         }
         assert_eq!(inside.run(|| udp("web.", RecordType::A)), "ConnectionRefused", "at once, not after a wait");
