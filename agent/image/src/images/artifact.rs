@@ -10,7 +10,6 @@ use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
 
 use super::built::{BuildLayer, write_layer};
-use super::collect::blobs_of;
 use super::export::WRITE_BUFFER_BYTES;
 use super::form::compress;
 use super::{ImageStore, blocking};
@@ -121,7 +120,7 @@ impl ImageStore {
             Ok(new)
         })
         .await?;
-        self.drop_loose(&layer.digest, pin).await;
+        self.drop_loose(&layer.digest, pin);
         Ok(new)
     }
 
@@ -180,7 +179,7 @@ impl ImageStore {
         .await?;
         let descriptor = Descriptor::new(compression.media_type(), digest.clone(), size);
         let put = self.put_cache_blob(place, repository.as_ref(), &descriptor, &|n| sent(n, size)).await;
-        self.drop_loose(&digest, pin).await;
+        self.drop_loose(&digest, pin);
         put.map(|()| descriptor)
     }
 
@@ -196,7 +195,7 @@ impl ImageStore {
         let pin = self.inner.pins.pin(&digest);
         self.inner.blobs.put_as(&digest, &cache.config, false)?;
         let put = self.put_cache_blob(place, repository.as_ref(), &config, &|_| ()).await;
-        self.drop_loose(&digest, pin).await;
+        self.drop_loose(&digest, pin);
         put?;
         let manifest = Manifest {
             schema_version: 2,
@@ -262,12 +261,9 @@ impl ImageStore {
     }
 
     /// Removes a blob that was only stored for a transfer, unless it is now in use.
-    async fn drop_loose(&self, digest: &Digest, pin: DigestPin) {
+    fn drop_loose(&self, digest: &Digest, pin: DigestPin) {
         drop(pin);
-        let _nobody_records = self.inner.collecting.write().await;
-        if !blobs_of(&self.inner.state.view()).contains(digest) && !self.inner.pins.is_pinned(digest) {
-            self.inner.blobs.remove(digest);
-        }
+        self.remove_unused_blobs(std::slice::from_ref(digest));
     }
 }
 

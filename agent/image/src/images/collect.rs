@@ -1,6 +1,11 @@
 //! Garbage collection: removes what no image, container or running operation refers to.
+//!
+//! Pulls and builds continue during a collection. Each protects its new files (with a pin, or as a directory that is
+//! being filled) until it has recorded them. So the collector checks the protection first and the records afterwards:
+//! in the other order it could miss both.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use hoist_oci::Digest;
 
@@ -31,15 +36,17 @@ impl ImageStore {
     /// Removes unused layers and blobs; returns their total size in bytes.
     pub(crate) async fn collect(&self) -> Result<u64, Error> {
         let inner = &self.inner;
-        let _nobody_records = inner.collecting.write().await;
+        let _exclusive = inner.collecting.write().await;
         let (epoch, dirs, blobs) = (&inner.epoch, &inner.dirs, &inner.blobs);
-        let (layer_dirs, _) = dirs.list()?;
+        let (mut layer_dirs, _) = dirs.list()?;
+        layer_dirs.retain(|dir| !dirs.is_being_filled(dir));
         let standing = dirs.used_by_containers()?;
         let held: HashSet<String> = dirs.held()?.into_iter().collect();
-        let present: HashSet<&str> = layer_dirs.iter().map(String::as_str).collect();
         let (state, freed) = inner
             .state
             .update(|state| {
+                // Listed again, as more layers may have been recorded by now.
+                let present: HashSet<String> = dirs.list()?.0.into_iter().collect();
                 state.drop_untrusted(epoch, |dir| present.contains(dir), |digest| blobs.size(digest).is_some());
                 let mut needed: BTreeSet<Digest> =
                     state.images.values().flat_map(|i| i.chain.iter().cloned()).collect();
@@ -62,27 +69,43 @@ impl ImageStore {
             .await?;
         let known: HashSet<&str> = state.layers.values().map(|l| l.dir.as_str()).collect();
         for dir in &layer_dirs {
-            if !known.contains(dir.as_str()) && !held.contains(dir) && !dirs.is_being_filled(dir) {
+            if !known.contains(dir.as_str()) && !held.contains(dir) {
                 dirs.discard(&dirs.layer(dir))?;
             }
         }
-        let referenced = blobs_of(&state);
-        let mut freed = freed;
-        for digest in blobs.list()? {
-            if !referenced.contains(&digest) && !inner.pins.is_pinned(&digest) {
-                freed += blobs.remove(&digest);
-            }
-        }
+        let images = self.clone();
+        let freed = freed + blocking(move || Ok(images.remove_unused_blobs(&images.inner.blobs.list()?))).await?;
         self.forget_configs(|id| state.images.contains_key(id));
-        let dirs = std::sync::Arc::clone(dirs);
+        let dirs = Arc::clone(dirs);
         blocking(move || dirs.empty_trash()).await?;
         // Retry writing the records, in case the disk was full earlier.
         inner.state.catch_up().await?;
         Ok(freed)
     }
 
+    /// Removes those of the blobs that are neither pinned nor recorded; returns their total size in bytes.
+    pub(super) fn remove_unused_blobs(&self, digests: &[Digest]) -> u64 {
+        let inner = &self.inner;
+        let mut state = inner.state.view();
+        let mut recorded = blobs_of(&state);
+        let mut freed = 0;
+        for digest in digests {
+            if recorded.contains(digest) {
+                continue;
+            }
+            freed += inner.blobs.remove_unused(digest, &inner.pins, || {
+                let current = inner.state.view();
+                if !Arc::ptr_eq(&current, &state) {
+                    (recorded, state) = (blobs_of(&current), current);
+                }
+                recorded.contains(digest)
+            });
+        }
+        freed
+    }
+
     /// Removes partial downloads of blobs that were never completed.
     pub(crate) fn collect_partials(&self) -> u64 {
-        self.inner.blobs.remove_partials(|digest| self.inner.pins.is_pinned(digest))
+        self.inner.blobs.remove_partials(&self.inner.pins)
     }
 }

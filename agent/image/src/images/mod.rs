@@ -72,8 +72,7 @@ pub(crate) struct ImageStoreInner {
     pub(crate) downloads: Semaphore,
     pub(crate) uploads: Semaphore,
     pub(crate) unpacks: Arc<Semaphore>,
-    /// Locked for writing while unused files are collected, and for reading while an image is being recorded, so that
-    /// its files are not collected.
+    /// Locked for writing during a collection, and for reading while an operation starts to use recorded layers.
     pub(crate) collecting: tokio::sync::RwLock<()>,
     configs: Mutex<HashMap<ImageId, Arc<ImageConfig>>>,
     syncing: tokio::sync::Mutex<()>,

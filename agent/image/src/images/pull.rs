@@ -41,6 +41,7 @@ impl ImageStore {
                 Ok(Some(image)) => return Ok(image),
                 Ok(None) => {}
                 Err(error) => {
+                    let error = hoist_toolbox::chain(&error);
                     tracing::info!(image = %reference.familiar(), %error, "cannot fetch the image from other nodes")
                 }
             }

@@ -70,6 +70,7 @@ impl ImageStore {
         let digest = portable.descriptor.digest.clone();
         let place = if options.by_digest { digest.to_string() } else { tag.to_owned() };
         repository.upload_manifest(&place, &portable.descriptor.media_type, &portable.bytes).await?;
+        pins.push(self.inner.pins.pin(&digest));
         self.inner.blobs.put_as(&digest, &portable.bytes, true)?;
         let name = reference.with_digest(digest.clone()).to_string();
         let descriptor = portable.descriptor.clone();

@@ -19,11 +19,12 @@ pub(crate) struct BlobStore {
 }
 
 impl BlobStore {
-    /// Opens the store and creates its missing directories.
+    /// Opens the store, creates its missing directories, and removes the files of interrupted writes.
     pub(crate) fn open(dir: PathBuf) -> Result<BlobStore, Error> {
         for sub in ["sha256", "sha512", "partial"] {
             let dir = dir.join(sub);
             fs::create_dir_all(&dir).map_err(|e| Error::io("create", &dir, e))?;
+            hoist_toolbox::remove_temporaries(&dir);
         }
         Ok(BlobStore { dir })
     }
@@ -103,18 +104,9 @@ impl BlobStore {
         fs::rename(&partial.path, &path).map_err(|e| Error::io("store blob", path, e))
     }
 
-    /// Removes a blob; returns its size in bytes.
-    pub(crate) fn remove(&self, digest: &Digest) -> u64 {
-        let size = self.size(digest).unwrap_or(0);
-        match fs::remove_file(self.path(digest)) {
-            Ok(()) => size,
-            Err(e) => {
-                if e.kind() != io::ErrorKind::NotFound {
-                    tracing::warn!(error = %e, "cannot remove a blob");
-                }
-                0
-            }
-        }
+    /// Removes a blob unless it is pinned or recorded; returns the number of bytes that were freed.
+    pub(crate) fn remove_unused(&self, digest: &Digest, pins: &DigestPins, is_recorded: impl FnOnce() -> bool) -> u64 {
+        remove_unused_file(&self.path(digest), digest, pins, is_recorded)
     }
 
     /// Returns all blobs in the store.
@@ -125,11 +117,8 @@ impl BlobStore {
             for entry in fs::read_dir(&dir).map_err(|e| Error::io("list", &dir, e))? {
                 let entry = entry.map_err(|e| Error::io("list", &dir, e))?;
                 let name = entry.file_name();
-                match format!("{algorithm}:{}", name.to_string_lossy()).parse() {
-                    Ok(digest) => all.push(digest),
-                    // A temporary file of an interrupted write.
-                    Err(_) => drop(fs::remove_file(entry.path())),
-                }
+                // Other names are those of temporary files, which may be in use.
+                all.extend(format!("{algorithm}:{}", name.to_string_lossy()).parse::<Digest>());
             }
         }
         Ok(all)
@@ -163,21 +152,32 @@ impl BlobStore {
     }
 
     /// Removes all partial blobs that are not in use; returns their size in bytes.
-    pub(crate) fn remove_partials(&self, busy: impl Fn(&Digest) -> bool) -> u64 {
+    pub(crate) fn remove_partials(&self, pins: &DigestPins) -> u64 {
         let Ok(entries) = fs::read_dir(self.dir.join("partial")) else { return 0 };
         let mut freed = 0;
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().replacen('-', ":", 1);
             let Ok(digest) = name.parse::<Digest>() else { continue };
-            if !busy(&digest) {
-                let size = entry.metadata().map_or(0, |m| m.len());
-                if fs::remove_file(entry.path()).is_ok() {
-                    freed += size;
-                }
-            }
+            freed += remove_unused_file(&entry.path(), &digest, pins, || false);
         }
         freed
     }
+}
+
+fn remove_unused_file(path: &Path, digest: &Digest, pins: &DigestPins, is_recorded: impl FnOnce() -> bool) -> u64 {
+    let remove = || -> io::Result<u64> {
+        // Freeing a large file's blocks is slow. That happens when it is closed, so the pins are locked only briefly.
+        let file = fs::File::open(path)?;
+        let size = file.metadata()?.len();
+        let unlink = || if is_recorded() { Ok(0) } else { fs::remove_file(path).map(|()| size) };
+        pins.unless_pinned(digest, unlink).unwrap_or(Ok(0))
+    };
+    remove().unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(%error, "cannot remove a blob");
+        }
+        0
+    })
 }
 
 /// A partially downloaded blob. It is kept if the transfer fails, so that another one can continue it.

@@ -57,7 +57,9 @@ impl LayerDirs {
         for sub in ["l", "c"] {
             spread_subdirectories(&root.join(sub));
         }
-        let highest = names(&root.join("l"))?.iter().filter_map(|n| u64::from_str_radix(n, 36).ok()).max().unwrap_or(0);
+        // Directories in the trash get their names from the same counter.
+        let taken = [names(&root.join("l"))?, names(&root.join("trash"))?].concat();
+        let highest = taken.iter().filter_map(|n| u64::from_str_radix(n, 36).ok()).max().unwrap_or(0);
         Ok(LayerDirs { root, next: AtomicU64::new(highest + 1), filling: Mutex::default() })
     }
 

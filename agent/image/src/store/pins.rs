@@ -36,6 +36,12 @@ impl DigestPins {
     pub(crate) fn is_pinned(&self, digest: &Digest) -> bool {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner).contains_key(digest)
     }
+
+    /// Runs `action` if the digest is not in use. Nothing can be pinned or unpinned meanwhile.
+    pub(crate) fn unless_pinned<T>(&self, digest: &Digest, action: impl FnOnce() -> T) -> Option<T> {
+        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        (!slots.contains_key(digest)).then(action)
+    }
 }
 
 impl DigestPin {
