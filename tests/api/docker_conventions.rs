@@ -171,3 +171,19 @@ fn templates_can_read_unset_fields() {
         assert!(refused.code != 0 && refused.stderr.contains("there is no field"), "{words:?}: {}", refused.stderr);
     }
 }
+
+#[test]
+fn a_stopped_container_changes_its_networks() {
+    let host = TestHost::new();
+    host.busybox();
+    let id = host.hoist(&["network", "create", "first"]).ok();
+    // This name is also the beginning of the other network's id.
+    let second = &id[..4];
+    host.hoist(&["network", "create", second]).ok();
+    host.hoist(&["create", "--name", "box", "--network", second, "busybox", "ping", "-c1", "known"]).ok();
+    host.hoist(&["network", "connect", "first", "box"]).ok();
+    host.hoist(&["network", "connect", "--alias", "known", second, "box"]).ok();
+    host.hoist(&["network", "rm", "first"]).ok();
+    host.hoist(&["network", "disconnect", "first", "box"]).ok();
+    host.hoist(&["start", "-a", "box"]).ok();
+}

@@ -247,6 +247,9 @@ fn standalone_containers_attach_to_overlay_networks() {
     worker.hoist(&[&["run", "-d", "--name", "late"][..], &serve[..]].concat()).ok();
     worker.hoist(&["network", "connect", "--alias", "known", "open", "late"]).ok();
     assert_eq!(ask("known"), id("late"));
+    manager.hoist(&["network", "create", "-d", "overlay", "--attachable", "unused"]).ok();
+    worker.hoist(&["network", "connect", "unused", "late"]).ok();
+    worker.hoist(&["network", "disconnect", "unused", "late"]).ok();
     worker.hoist(&["network", "disconnect", "open", "late"]).ok();
     assert_eq!(ask("known"), "");
 

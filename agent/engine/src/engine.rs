@@ -527,6 +527,15 @@ impl Engine {
         self.inner.connect_network(name, attachment).await
     }
 
+    /// Finds a network that containers can be connected to: one of this machine, or an attachable one of the cluster.
+    ///
+    /// # Errors
+    /// If there is no such network.
+    #[hoist_toolbox::boxed]
+    pub async fn find_network(&self, name: &str) -> Result<hoist_network::Network> {
+        self.inner.find_network(name).await
+    }
+
     /// Disconnects a container from a network.
     ///
     /// # Errors

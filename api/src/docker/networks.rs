@@ -181,7 +181,7 @@ fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
         return Err(ApiError::bad_request("Ingress networks belong to a cluster, which this node is not part of"));
     }
     if !matches!(body.scope.as_str(), "" | "local") {
-        return Err(ApiError::bad_request(format!("networks of scope {:?} need a cluster", body.scope)));
+        return Err(ApiError::bad_request(format!("scope {:?} is only supported by the overlay driver", body.scope)));
     }
     let ipam = body.ipam.unwrap_or_default();
     let parse = |field: &str, text: &str| {
@@ -252,7 +252,7 @@ pub async fn connect(
     Path(id): Path<String>,
     JsonBody(body): JsonBody<dto::NetworkConnectRequest>,
 ) -> Result<StatusCode, ApiError> {
-    let network = state.engine.networks().inspect(&id).await?;
+    let network = state.engine.find_network(&id).await?;
     let attachment = endpoint(&network.spec.name, body.endpoint_config.unwrap_or_default())?;
     let container = state.engine.resolve(&body.container)?;
     state.engine.connect_network(container.as_str(), attachment).await?;
@@ -264,9 +264,8 @@ pub async fn disconnect(
     Path(id): Path<String>,
     JsonBody(body): JsonBody<dto::NetworkDisconnectRequest>,
 ) -> Result<StatusCode, ApiError> {
-    let network = state.engine.networks().inspect(&id).await?;
     let container = state.engine.resolve(&body.container)?;
-    state.engine.disconnect_network(container.as_str(), &network.spec.name, body.force).await?;
+    state.engine.disconnect_network(container.as_str(), &id, body.force).await?;
     Ok(StatusCode::OK)
 }
 

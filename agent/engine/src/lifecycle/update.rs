@@ -51,7 +51,7 @@ impl EngineInner {
         if let Some(policy) = options.restart {
             if record.spec.auto_remove && policy != RestartPolicy::No {
                 let why = "restart policy cannot be updated because AutoRemove is enabled for the container";
-                return Err(EngineError::InvalidParameter(why.into()));
+                return Err(EngineError::Conflict(why.into()));
             }
             record.spec.restart = policy;
         }
@@ -89,11 +89,17 @@ impl EngineInner {
                 ));
             }
         }
-        if self.find_attachment(&record, &network).is_some() {
-            return Err(EngineError::Conflict(format!(
-                "endpoint with name {name} already exists in network {}: the container is already connected",
-                network.spec.name
-            )));
+        if let Some(index) = self.find_attachment(&record, &network).await {
+            if handle.status().is_up() {
+                return Err(EngineError::Conflict(format!(
+                    "endpoint with name {0} already exists in network {1}: {0} is already attached to network {1}",
+                    record.name, network.spec.name
+                )));
+            }
+            // Clients create a container on a network, and then connect it to set its aliases and addresses.
+            record.spec.networks[index] = wish;
+            handle.rewrite(record)?;
+            return Ok(());
         }
         if handle.status().is_up() {
             let mut requests = [network::connect_request(&record, &wish)?];
@@ -123,21 +129,27 @@ impl EngineInner {
             Err(error) => return Err(error),
         };
         let _op = handle.lock_operation().await?;
-        let network = self.options.networks.inspect(network).await?;
         let mut record = ContainerRecord::clone(&handle.record());
         if record.spec.networks.is_empty() && record.spec.network_mode == NetworkMode::Networks {
             record.spec.networks.push(NetworkAttachment { network: DEFAULT_NETWORK.into(), ..Default::default() });
         }
-        let Some(index) = self.find_attachment(&record, &network) else {
+        let network = match self.find_network(network).await {
+            Ok(network) => network,
+            // A stopped container cannot start as long as it refers to a network that has been removed.
+            Err(error) => {
+                let index = record.spec.networks.iter().position(|attachment| attachment.network == network);
+                remove_attachment(&mut record, index.filter(|_| !handle.status().is_up()).ok_or(error)?);
+                handle.rewrite(record)?;
+                return Ok(());
+            }
+        };
+        let Some(index) = self.find_attachment(&record, &network).await else {
             return Err(EngineError::Conflict(format!(
                 "container {name} is not connected to network {}",
                 network.spec.name
             )));
         };
-        record.spec.networks.remove(index);
-        if record.spec.networks.is_empty() {
-            record.spec.network_mode = NetworkMode::None;
-        }
+        remove_attachment(&mut record, index);
         if handle.status().is_up() {
             let before = self.options.networks.endpoints_of(handle.id.as_str()).await;
             self.options.networks.disconnect(handle.id.as_str(), &network.id).await?;
@@ -149,12 +161,14 @@ impl EngineInner {
         Ok(())
     }
 
-    fn find_attachment(&self, record: &ContainerRecord, network: &hoist_network::Network) -> Option<usize> {
-        record
-            .spec
-            .networks
-            .iter()
-            .position(|wish| wish.network == network.spec.name || network.id.starts_with(&wish.network))
+    async fn find_attachment(&self, record: &ContainerRecord, network: &hoist_network::Network) -> Option<usize> {
+        for (index, attachment) in record.spec.networks.iter().enumerate() {
+            // A name such as `db` may also be the beginning of another network's id.
+            if self.options.networks.inspect(&attachment.network).await.is_ok_and(|found| found.id == network.id) {
+                return Some(index);
+            }
+        }
+        None
     }
 
     /// Reports a container's health to the DNS server.
@@ -164,6 +178,13 @@ impl EngineInner {
         {
             tracing::debug!(container = %handle.id, %error, "cannot report a container's health to the DNS server");
         }
+    }
+}
+
+fn remove_attachment(record: &mut ContainerRecord, index: usize) {
+    record.spec.networks.remove(index);
+    if record.spec.networks.is_empty() {
+        record.spec.network_mode = NetworkMode::None;
     }
 }
 
