@@ -150,7 +150,7 @@ fn tag_keeps_all_platforms_and_docker_cli_sees_them() {
     assert!(lacks.contains("multi:1 has no image for linux/arm64; it offers linux/amd64, linux/s390x"), "{lacks}");
     for command in ["save", "rmi", "history", "push"] {
         let wrong = host.hoist(&[command, "--platform", "bogus", "multi:1"]).fails(1);
-        assert!(wrong.contains("invalid platform \"bogus\": expected os[/architecture[/variant]]"), "{wrong}");
+        assert!(wrong.contains("invalid platform \"bogus\": unknown operating system or architecture"), "{wrong}");
     }
     host.hoist(&["rmi", "multi:1"]).ok();
     docker(&["load", "-i", "arm64.tar"]).ok();

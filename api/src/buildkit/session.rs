@@ -233,14 +233,17 @@ impl BuildkitSessions {
 /// 400 if the request names no session or does not ask for an upgrade.
 pub async fn session(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
     let headers = request.headers().clone();
+    let hijack = HijackRequest::new(request);
+    if let Some(protocol) = headers.get("upgrade").filter(|protocol| !protocol.as_bytes().eq_ignore_ascii_case(b"h2c"))
+    {
+        return Err(ApiError::bad_request(format!("protocol {protocol:?} not supported: send Upgrade: h2c")));
+    }
+    if !hijack.is_upgrade() {
+        return Err(ApiError::bad_request("no upgrade was requested: send Connection: Upgrade and Upgrade: h2c"));
+    }
     let id = headers.get(SESSION_ID_HEADER).and_then(|value| value.to_str().ok()).filter(|id| !id.is_empty());
     let id = id.ok_or_else(|| ApiError::bad_request("a session needs the header X-Docker-Expose-Session-Uuid"))?;
-    let (id, hijack) = (id.to_owned(), HijackRequest::new(request));
-    if !hijack.is_upgrade() {
-        return Err(ApiError::bad_request(
-            "a session needs an upgraded connection: send Connection: Upgrade and Upgrade: h2c",
-        ));
-    }
+    let id = id.to_owned();
     let (sessions, stop) = (state.builds.sessions.clone(), state.stop.clone());
     Ok(hijack.answer("application/vnd.docker.raw-stream", &state.tasks, move |taken| async move {
         sessions.serve_session(&id, &headers, taken, stop).await;

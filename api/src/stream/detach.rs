@@ -36,7 +36,7 @@ impl DetachKeys {
                 },
                 _ => None,
             };
-            code.ok_or_else(|| ApiError::bad_request(format!("invalid detach keys ({text}): unknown key {key:?}")))
+            code.ok_or_else(|| ApiError::bad_request(format!("Invalid detach keys ({text}): unknown key {key:?}")))
         });
         Ok(Self { keys: keys.collect::<Result<_, _>>()?, matched: 0 })
     }

@@ -115,6 +115,8 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
             driver: mount.driver.clone().unwrap_or_default(),
             mode: match verbatim.as_ref().and_then(|verbatim| verbatim.bind_options(&mount.target)) {
                 Some(options) => options.to_owned(),
+                // The options of an entry of `Mounts` are not repeated here.
+                None if verbatim.is_some() && mount.name.is_some() && requested(&mount.target).is_some() => "z".into(),
                 None => requested(&mount.target).map(container_config::mount_mode).unwrap_or_default(),
             },
             rw: mount.read_write,

@@ -61,7 +61,7 @@ pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNe
             desired => desired.to_string(),
         },
         networks_attachments: attachments(task, networks),
-        job_iteration: None,
+        job_iteration: job.then_some(ObjectVersion { index: task.spec.force_update }),
     }
 }
 

@@ -33,7 +33,9 @@ const ARCHITECTURES: [&str; 12] =
 
 /// The error for a string that is not a valid platform.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("invalid platform {0:?}: expected os[/architecture[/variant]], such as linux/arm64/v8")]
+#[error(
+    "invalid platform {0:?}: unknown operating system or architecture; expected os[/architecture[/variant]], such as linux/arm64/v8"
+)]
 pub struct PlatformError(pub String);
 
 impl Platform {

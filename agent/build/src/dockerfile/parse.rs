@@ -101,8 +101,12 @@ fn parse_text(name: &str, source: &str) -> Result<Dockerfile, Error> {
     }
     if !in_stage {
         let at = SourcePos { line: source.lines().count().max(1) as u32, column: 1 };
-        let found = if instructions.is_empty() { "no instruction" } else { "no FROM" };
-        return Err(Error::at(Span { start: at, end: at }, format!("found {found}, expected at least one FROM")));
+        let why = match (source.is_empty(), instructions.is_empty()) {
+            (true, _) => "the Dockerfile cannot be empty",
+            (false, true) => "file with no instructions",
+            (false, false) => "found no FROM",
+        };
+        return Err(Error::at(Span { start: at, end: at }, format!("{why}, expected at least one FROM")));
     }
     Ok(Dockerfile { name: name.to_owned(), directives: reader.directives, instructions, empty_continuations })
 }

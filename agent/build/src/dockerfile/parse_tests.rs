@@ -219,7 +219,8 @@ fn remaining_instructions_are_parsed_and_validated() {
         assert!(error.contains(message), "{error}");
     }
     assert!(wrong("RUN a").starts_with("Dockerfile:1:1: found RUN before the first FROM"));
-    assert!(wrong("").contains("found no instruction"));
+    assert!(wrong("").contains("cannot be empty"));
+    assert!(wrong("# comment").contains("file with no instructions"));
     assert!(wrong("ARG a").contains("found no FROM"));
     assert_eq!(
         parse("D", b"FROM a\nRUN \xff").unwrap_err().to_string(),

@@ -35,7 +35,7 @@ pub(crate) fn stat_path(place: &ContainerRoot, path: &str) -> Result<PathStat> {
 /// Returns a file or directory as an archive, whose entries begin with the path's last name.
 pub(crate) fn copy_from(place: ContainerRoot, path: &str) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
     let stat = stat_path(&place, path)?;
-    let name = match (path.ends_with("/."), clean(path).file_name()) {
+    let name = match (path.trim_end_matches('/').ends_with("/."), clean(path).file_name()) {
         (false, Some(name)) => name.as_bytes().to_vec(),
         // Clients rename the root by replacing this slash.
         (false, None) if path.starts_with('/') => b"/".to_vec(),
