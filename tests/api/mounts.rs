@@ -126,3 +126,57 @@ fn owner_of_copied_files_depends_on_the_request() {
         assert_eq!(owner(), expected, "{command}");
     }
 }
+
+#[test]
+fn an_empty_subpath_is_filled_from_the_image() {
+    let host = host();
+    hoist(&host, "run --rm -v vol:/v busybox mkdir /v/sub").ok();
+    assert_eq!(hoist(&host, "run --rm --mount src=vol,dst=/d,volume-subpath=sub data cat /d/f").ok(), "image\n");
+    assert_eq!(hoist(&host, "run --rm -v vol:/v busybox ls -A /v").ok(), "sub\n");
+}
+
+#[test]
+fn a_subpath_of_an_image_is_resolved_across_layers() {
+    let host = host();
+    host.write("more/Dockerfile", "FROM data\nRUN rm /d/hard && echo new >/d/f\nRUN ln -s d /link\n");
+    hoist(&host, "build -q -t more more").ok();
+    let mount = "--mount type=image,src=more,dst=/m,image-subpath";
+    assert_eq!(hoist(&host, &format!("run --rm {mount}=d/f busybox cat /m")).ok(), "new\n");
+    assert_eq!(hoist(&host, &format!("run --name box {mount}=link busybox ls /m")).ok(), "f\n");
+    assert_eq!(copied_out(&host, "box:/m/f"), "new\n");
+    assert!(hoist(&host, &format!("run --rm {mount}=d/hard busybox true")).stderr.contains("cannot access path"));
+}
+
+#[test]
+fn a_container_keeps_the_image_that_it_mounts() {
+    let mut host = host();
+    hoist(&host, "create --name box --mount type=image,src=data,dst=/m busybox cat /m/d/f").ok();
+    hoist(&host, "image prune -af").ok();
+    assert!(hoist(&host, "rmi data").fails(1).contains("is using its referenced image"));
+    hoist(&host, "rmi -f data").ok();
+    hoist(&host, "builder prune -af").ok();
+    host.restart_with(&[]);
+    assert_eq!(hoist(&host, "start -a box").ok(), "image\n");
+}
+
+#[test]
+fn up_pulls_a_mounted_image_and_recreates_the_service_when_it_changes() {
+    let mut host = host();
+    let name = format!("{}/data", host.registry());
+    for command in ["tag data", "push", "rmi"] {
+        hoist(&host, &format!("{command} {name}")).ok();
+    }
+    let mount = format!("{{type: image, source: '{name}', target: /m}}");
+    let service = format!("{{image: busybox, command: sleep 1000, init: true, volumes: [{mount}]}}");
+    host.write("compose.yaml", &format!("name: shop\nservices:\n  web: {service}\n"));
+    let up = || {
+        hoist(&host, "compose up -d").ok();
+        hoist(&host, "ps -q").ok()
+    };
+    let first = up();
+    assert_eq!(hoist(&host, "exec shop-web-1 cat /m/d/f").ok(), "image\n");
+    assert_eq!(up(), first);
+    hoist(&host, &format!("tag busybox {name}")).ok();
+    assert_ne!(up(), first);
+    hoist(&host, "exec shop-web-1 test ! -e /m/d/f").ok();
+}

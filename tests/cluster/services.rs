@@ -239,6 +239,9 @@ fn updating_a_secret_triggers_a_rolling_update_of_its_services() {
     ])
     .ok();
     until(&host, &["service", "logs", "--raw", "web"], "secret is one in slot 1");
+    // The config contains a secret, so it is not on the disk.
+    let container = host.hoist(&["ps", "-q"]).ok();
+    assert!(host.hoist(&["exec", container.trim(), "mount"]).ok().contains(" on /conf type tmpfs"));
     host.hoist(&["secret", "update", "-q", "key", "two"]).ok();
     until(&host, &["service", "logs", "--raw", "web"], "secret is two in slot 1");
     // The old content is kept for a rollback.

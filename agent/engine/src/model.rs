@@ -199,6 +199,8 @@ pub struct Container {
     pub spec: ContainerSpec,
     /// `sha256:…`
     pub image_id: String,
+    /// The images that it mounts, with the names by which they were requested.
+    pub mounted_images: Vec<(hoist_image::ImageId, String)>,
     pub effective: EffectiveConfig,
     pub state: ContainerRunState,
     pub mounts: Vec<MountPoint>,
@@ -439,12 +441,13 @@ pub struct CheckpointOptions {
 }
 
 impl Container {
-    /// Returns the container as a user of its image, for the image store.
-    pub fn image_use(&self) -> Option<hoist_image::ContainerUse> {
-        Some(hoist_image::ContainerUse {
-            image: self.image_id.parse().ok()?,
+    /// Returns the container as a user of its image and of those that it mounts, for the image store.
+    pub fn image_uses(&self) -> impl Iterator<Item = hoist_image::ContainerUse> {
+        let own = self.image_id.parse().ok().map(|image| (image, self.spec.image.clone()));
+        own.into_iter().chain(self.mounted_images.clone()).map(|(image, image_name)| hoist_image::ContainerUse {
+            image,
             container: self.id.to_string(),
-            image_name: self.spec.image.clone(),
+            image_name,
             running: self.state.status.is_up(),
         })
     }

@@ -59,6 +59,11 @@ impl EngineInner {
             created: record.created,
             spec: record.spec.clone(),
             image_id: record.image_id.clone(),
+            mounted_images: record
+                .mounts
+                .iter()
+                .filter_map(|planned| planned.image.clone().zip(planned.mount.source.clone()))
+                .collect(),
             effective: record.effective.clone(),
             state,
             mounts: mounts::mount_points(self, &record),

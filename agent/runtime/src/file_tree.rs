@@ -10,7 +10,7 @@ use rustix::thread::UnshareFlags;
 use crate::launch::step::{StepError, StepResultExt};
 use crate::launch::{LaunchError, Rootfs};
 use crate::mounts::inroot::{self, CreateIfMissing};
-use crate::mounts::{root, source};
+use crate::mounts::{filesystem, root, source};
 use crate::sys::{self, MOUNT_ATTR_RDONLY, MountAttr};
 
 /// A container's files, without the file systems that exist only while it runs.
@@ -34,14 +34,23 @@ pub struct FileTree {
 /// A file or directory of the host in a [`FileTree`].
 #[derive(Debug)]
 pub struct TreeBind {
-    /// The path on the host.
-    pub source: PathBuf,
+    /// What is mounted.
+    pub source: TreeSource,
     /// The path in the container.
     pub target: PathBuf,
     /// Whether the mounts below the source are included.
     pub recursive: bool,
     /// Whether writes are refused.
     pub read_only: bool,
+}
+
+/// The files of a [`TreeBind`].
+#[derive(Debug)]
+pub enum TreeSource {
+    /// A path on the host.
+    Path(PathBuf),
+    /// Directories that are merged, the topmost first.
+    Overlay(Vec<PathBuf>),
 }
 
 impl FileTree {
@@ -94,8 +103,15 @@ impl FileTree {
 
 impl TreeBind {
     fn open(&self) -> Result<OwnedFd, StepError> {
-        let what = || format!("mount {} on {}", self.source.display(), self.target.display());
-        let mount = sys::clone_tree(CWD, &source::c_path(&self.source)?, self.recursive, true).step_with(what)?;
+        let what = || format!("open the mount at {}", self.target.display());
+        let mount = match &self.source {
+            TreeSource::Path(path) => {
+                sys::clone_tree(CWD, &source::c_path(path)?, self.recursive, true).step_with(what)?
+            }
+            TreeSource::Overlay(lower) => filesystem::overlay(lower, None, None)?
+                .ok_or_else(|| io::Error::other("it has too many layers for this kernel"))
+                .step_with(what)?,
+        };
         // Private, or the mounts that are attached below it would appear on the host.
         let set = if self.read_only { MOUNT_ATTR_RDONLY } else { 0 };
         let attr = MountAttr { set, propagation: libc::MS_PRIVATE, ..MountAttr::default() };

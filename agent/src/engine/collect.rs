@@ -181,6 +181,6 @@ impl EngineMachine {
     }
 
     async fn image_users(&self) -> Result<Vec<ContainerUse>, String> {
-        Ok(self.containers().await?.iter().filter_map(Container::image_use).collect())
+        Ok(self.containers().await?.iter().flat_map(Container::image_uses).collect())
     }
 }

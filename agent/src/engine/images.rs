@@ -3,7 +3,11 @@
 use std::{fmt, io, path::PathBuf, sync::Arc};
 
 use hoist_image::{ImagePeer, PullOptions, PullPolicy, Reference};
-use hoist_proto::{id::NodeId, spec::Task, wire::FindImageRequest};
+use hoist_proto::{
+    id::NodeId,
+    spec::{Mount, Task},
+    wire::FindImageRequest,
+};
 use hoist_toolbox::chain;
 
 use super::EngineMachine;
@@ -28,8 +32,8 @@ impl ImageNodes for NoImageNodes {
 }
 
 impl EngineMachine {
-    /// Fetches the images with the project's files that a task mounts.
-    pub(super) async fn fetch_sent_files(&self, task: &Task) -> Result<(), String> {
+    /// Fetches the images that a task mounts: those with the project's files from other nodes, the rest from registries.
+    pub(super) async fn fetch_mounted_images(&self, task: &Task) -> Result<(), String> {
         let images = self.inner.engine.images();
         for (name, image) in &task.spec.mount_images {
             if images.get(name).await.is_ok() {
@@ -40,6 +44,15 @@ impl EngineMachine {
             let options = PullOptions { policy: PullPolicy::Never, id, peers, ..PullOptions::default() };
             if images.pull(&reference, options, Arc::new(())).await.is_err() {
                 return Err("no node that can be reached has the project's mounted files; run hoist up again".into());
+            }
+        }
+        let container = &task.spec.container;
+        for name in container.mounts.iter().filter_map(Mount::image).filter(|_| task.project.is_some()) {
+            if images.get(name).await.is_err() {
+                let reference: Reference = name.parse().map_err(|error| chain(&error))?;
+                let options = PullOptions { policy: container.pull, ..PullOptions::default() };
+                let pulled = self.inner.engine.pull_for_task(&reference, options, Arc::new(())).await;
+                pulled.map_err(|error| format!("cannot fetch the mounted image {name}: {}", chain(&error)))?;
             }
         }
         Ok(())

@@ -54,7 +54,7 @@ impl EngineMachine {
             ExistingContainer::Nothing => {}
         }
         let id = self.fetch(order).await?;
-        self.fetch_sent_files(task).await?;
+        self.fetch_mounted_images(task).await?;
         order.check()?;
         let mut spec = task.spec.container.clone();
         spec.image = id.unwrap_or(spec.image);
@@ -236,6 +236,10 @@ impl EngineMachine {
                     .map_err(|_| format!("{kind} {:?} is a template, but not valid UTF-8", file.source))?;
                 let filled = templates.expand(&text);
                 bytes = filled.map_err(|why| format!("{kind} {:?}: {why}", file.source))?.into_bytes();
+                // The result may contain one of the task's secrets, so it must not reach the disk either.
+                if !file.secret && given.files.iter().any(|other| other.secret) {
+                    (file.target, file.secret) = (file.path(), true);
+                }
             }
             file.content = FileContent::Inline(bytes);
         }

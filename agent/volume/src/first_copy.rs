@@ -7,6 +7,7 @@
 use std::{
     fs::File,
     io,
+    os::fd::{AsRawFd, OwnedFd},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
@@ -28,6 +29,8 @@ pub struct InitialVolumeCopy {
     staging: PathBuf,
     /// Locks the volume's own directory, which containers cannot reach.
     _lock: File,
+    /// The subdirectory through whose descriptor `data` leads, as a container could replace it by a link.
+    subdirectory: Option<OwnedFd>,
 }
 
 impl InitialVolumeCopy {
@@ -42,7 +45,7 @@ impl InitialVolumeCopy {
         if has_data(data)? {
             return Ok(None);
         }
-        let copy = Self { data: data.to_owned(), staging: staging_in(data), _lock: lock };
+        let copy = Self { data: data.to_owned(), staging: staging_in(data), _lock: lock, subdirectory: None };
         for entry in fs_err::read_dir(data)? {
             let path = entry?.path();
             if is_staging(&path) {
@@ -53,6 +56,19 @@ impl InitialVolumeCopy {
             }
         }
         Ok(Some(copy))
+    }
+
+    /// Like [`Self::begin`], for a subdirectory of the volume. Returns `None` for a file.
+    pub(crate) fn begin_in(dir: &Path, subdirectory: OwnedFd) -> io::Result<Option<Self>> {
+        let data = PathBuf::from(format!("/proc/self/fd/{}/.", subdirectory.as_raw_fd()));
+        let Some(mut copy) = Self::begin(dir, &data)? else { return Ok(None) };
+        copy.subdirectory = Some(subdirectory);
+        Ok(Some(copy))
+    }
+
+    /// Returns the directory that is populated. The path is valid as long as the guard exists.
+    pub fn destination(&self) -> &Path {
+        &self.data
     }
 
     /// Creates the directory into which the caller copies the files.

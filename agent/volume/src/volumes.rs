@@ -244,12 +244,18 @@ impl VolumeStore {
     }
 
     /// Waits until no initial copy into a mounted volume is in progress, and repairs an interrupted one. If the volume
-    /// is then empty, returns the exclusive guard for populating it.
+    /// (or its `subpath`) is then empty, returns the exclusive guard for populating it.
     ///
     /// # Errors
     /// Fails if the volume's files cannot be read or changed.
-    pub fn first_copy(&self, name: &str) -> Result<Option<InitialVolumeCopy>, Error> {
-        Ok(InitialVolumeCopy::begin(&self.inner.root.join(name), &self.inspect(name)?.mountpoint)?)
+    pub fn first_copy(&self, name: &str, subpath: Option<&str>) -> Result<Option<InitialVolumeCopy>, Error> {
+        let (dir, data) = (self.inner.root.join(name), self.inspect(name)?.mountpoint);
+        let whole = InitialVolumeCopy::begin(&dir, &data)?;
+        match subpath {
+            Some(sub) if whole.is_none() => Ok(InitialVolumeCopy::begin_in(&dir, open_subpath(&data, sub)?)?),
+            // In an empty volume, only the copy itself can create the subpath.
+            _ => Ok(whole),
+        }
     }
 
     /// Returns the ids of the containers that have the volume mounted.
@@ -301,12 +307,21 @@ impl VolumeEntry {
 /// [`Error::Invalid`] if it leads out of `root` or does not exist.
 pub fn subpath(root: &Path, sub: &str) -> Result<PathBuf, Error> {
     use std::os::fd::AsRawFd;
+    let found = open_subpath(root, sub)?;
+    Ok(fs_err::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))?)
+}
+
+fn open_subpath(root: &Path, sub: &str) -> Result<std::os::fd::OwnedFd, Error> {
     let dir = rustix::fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
         .map_err(|error| Error::Invalid(format!("cannot open {}: {error}", root.display())))?;
     let flags = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let found = rustix::fs::openat2(&dir, sub, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), flags)
-        .map_err(|error| Error::Invalid(format!("cannot use subpath {sub:?} of {}: {error}", root.display())))?;
-    Ok(fs_err::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))?)
+    rustix::fs::openat2(&dir, sub, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), flags).map_err(|error| {
+        let why = match error {
+            rustix::io::Errno::XDEV => "path concatenation escapes the base directory".to_owned(),
+            error => error.to_string(),
+        };
+        Error::Invalid(format!("cannot access path {sub:?} of {}: {why}", root.display()))
+    })
 }
 
 fn new_volume(name: String, spec: VolumeSpec) -> Volume {

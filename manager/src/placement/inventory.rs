@@ -130,6 +130,7 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     let mut in_use = ResourcesInUse::default();
     let mut add = |container: &ContainerSpec, image: &str, user: &str| {
         in_use.images.insert(image.to_owned());
+        in_use.images.extend(container.mounts.iter().filter_map(Mount::image).map(str::to_owned));
         let volumes = container.mounts.iter().filter_map(Mount::named_volume);
         in_use.volumes.extend(volumes.map(|name| (name.to_owned(), user.to_owned())));
     };

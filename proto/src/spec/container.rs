@@ -335,6 +335,18 @@ pub struct FileMount {
     pub content: FileContent,
 }
 
+impl FileMount {
+    /// Returns the absolute path in the container.
+    pub fn path(&self) -> String {
+        let directory = if self.secret { "/run/secrets" } else { "" };
+        match self.target.as_str() {
+            "" => format!("{directory}/{}", self.source),
+            target if target.starts_with('/') => target.to_owned(),
+            target => format!("{directory}/{target}"),
+        }
+    }
+}
+
 /// The source of a [`FileMount`]'s contents.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

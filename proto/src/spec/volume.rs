@@ -46,6 +46,11 @@ impl Mount {
         self.source.as_deref().filter(|source| self.kind == MountKind::Volume && !source.is_empty())
     }
 
+    /// Returns the name of the image, if this mounts one.
+    pub fn image(&self) -> Option<&str> {
+        self.source.as_deref().filter(|_| self.kind == MountKind::Image)
+    }
+
     /// Like [`Self::named_volume`], but only if the mount itself names no other driver or file system.
     pub fn local_volume(&self) -> Option<&str> {
         let is_local = self.driver_options.is_empty() && matches!(self.driver.as_deref(), None | Some("" | "local"));

@@ -102,7 +102,7 @@ impl Engine {
         }
         let Some(all) = list().await else { return false };
         let options =
-            ImageRemoveOptions { used_by: all.iter().filter_map(Container::image_use).collect(), ..Default::default() };
+            ImageRemoveOptions { used_by: all.iter().flat_map(Container::image_uses).collect(), ..Default::default() };
         let is_removed = self.images().remove(&id.to_string(), options).await.is_ok();
         if is_removed {
             self.images().unmark_cached(id);

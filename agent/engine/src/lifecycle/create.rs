@@ -107,7 +107,8 @@ impl EngineInner {
         }
         // A session keeps its container's own files, so the image's volumes stay among them.
         let image_volumes = if spec.labels.contains_key(label::SESSION) { &[] } else { &effective.volumes[..] };
-        let planned = mounts::plan(self, id, &spec, image_volumes, &mut made.volumes)?;
+        let mut planned = mounts::plan(self, id, &spec, image_volumes, &mut made.volumes)?;
+        mounts::image::hold_all(self, id, &spec, &mut planned).await?;
         let dir = self.container_dir(id);
         fs_err::create_dir_all(&dir)?;
         made.dir = true;

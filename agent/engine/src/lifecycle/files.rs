@@ -187,15 +187,8 @@ pub(super) fn ready_files(engine: &EngineInner, record: &ContainerRecord) -> Res
         }
         fs_err::os::unix::fs::chown(&path, Some(file.uid), Some(file.gid))?;
         fs_err::set_permissions(&path, std::fs::Permissions::from_mode(file.mode.unwrap_or(0o444) & 0o7777))?;
-        let target = match (file.target.as_str(), file.secret) {
-            ("", true) => format!("/run/secrets/{}", file.source),
-            ("", false) => format!("/{}", file.source),
-            (target, _) if target.starts_with('/') => target.to_owned(),
-            (target, true) => format!("/run/secrets/{target}"),
-            (target, false) => format!("/{target}"),
-        };
         let options = BindOptions { read_only: true, ..BindOptions::default() };
-        mounts.push(ReadyMount::Bind { source: path, target, options });
+        mounts.push(ReadyMount::Bind { source: path, target: file.path(), options });
     }
     Ok(mounts)
 }
@@ -219,13 +212,12 @@ pub(super) async fn populate(
     engine: &EngineInner,
     record: &ContainerRecord,
     target: &str,
-    volume: &Path,
     first: InitialVolumeCopy,
 ) -> Result<()> {
     let root = engine.options.images.mount(record.id.as_str(), false).await?;
     let is_temporary = record.spec.auto_remove
         && record.mounts.iter().any(|planned| planned.anonymous && planned.mount.target == target);
-    let (target, volume) = (target.to_owned(), volume.to_owned());
+    let (target, volume) = (target.to_owned(), first.destination().to_owned());
     let copy = move || -> std::io::Result<()> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = rustix::fs::openat2(&root, target.as_str(), flags, Mode::empty(), ResolveFlags::IN_ROOT)?;

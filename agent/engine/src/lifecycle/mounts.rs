@@ -1,6 +1,7 @@
 //! A container's mounts: planned once at its creation, prepared at each start.
 
 pub(crate) mod api_socket;
+pub(super) mod image;
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +12,6 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
 use hoist_toolbox::blocking;
 
-use super::job;
 use super::run_as::{self, OpenedMountSource};
 use crate::events::{EventActor, PendingEvent};
 use crate::inner::EngineInner;
@@ -75,14 +75,14 @@ pub(super) fn plan(
                 labels: mount.labels.clone(),
             })?;
             mount.source = Some(volume.name.clone());
-            let entry = PlannedMount { mount: mount.clone(), anonymous };
+            let entry = PlannedMount { mount: mount.clone(), anonymous, image: None };
             engine.options.volumes.acquire(&volume.name, id.as_str())?;
             if !there {
                 engine.events.publish("volume", "create", actor(&volume.name, &[]));
             }
             acquired.push(entry);
         }
-        planned.push(PlannedMount { mount, anonymous });
+        planned.push(PlannedMount { mount, anonymous, image: None });
     }
     Ok(planned)
 }
@@ -204,7 +204,7 @@ impl SourceContext<'_> {
         let Self { record, root, .. } = self;
         let (mut mounts, mut opened) = (Vec::new(), Vec::new());
         for planned in &record.mounts {
-            mounts.extend(self.prepare(&planned.mount, &mut opened).await?);
+            mounts.extend(self.prepare(planned, &mut opened).await?);
         }
         if let Some(person) = &record.spec.run_as {
             if person.node_files {
@@ -227,10 +227,11 @@ impl SourceContext<'_> {
     /// Makes one source available, and fills an empty volume from the image.
     pub(super) async fn prepare(
         self,
-        mount: &Mount,
+        planned: &PlannedMount,
         opened: &mut Vec<OpenedMountSource>,
     ) -> Result<Option<ReadyMount>> {
         let Self { engine, record, root, image, has_run } = self;
+        let mount = &planned.mount;
         let source = mount.source.clone().unwrap_or_default();
         let target = mount.target.clone();
         Ok(Some(match mount.kind {
@@ -246,7 +247,8 @@ impl SourceContext<'_> {
                 engine.events.publish("volume", "mount", actor(&source, &seen));
                 // Containers that copy nothing wait here too, so that they never see a partly populated volume.
                 let (store, name) = (volumes.clone(), source.clone());
-                let first = blocking(move || store.first_copy(&name)).await?;
+                let subpath = mount.subpath.clone().filter(|sub| !sub.is_empty());
+                let first = blocking(move || store.first_copy(&name, subpath.as_deref())).await?;
                 // A volume that the container has emptied stays empty, but a tmpfs is new at each start.
                 let is_tmpfs = || {
                     volumes
@@ -256,7 +258,7 @@ impl SourceContext<'_> {
                 if let Some(first) =
                     first.filter(|_| !mount.no_copy && (!has_run || is_tmpfs()) && root.is_dir(&target))
                 {
-                    super::files::populate(engine, record, &target, &path, first).await?;
+                    super::files::populate(engine, record, &target, first).await?;
                 }
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
                     path = hoist_volume::subpath(&path, sub)?;
@@ -284,27 +286,7 @@ impl SourceContext<'_> {
                 }
                 ReadyMount::Tmpfs { target, options }
             }
-            MountKind::Image => {
-                let mounted = engine.options.images.get(&source).await?;
-                job::check_image_owner(&record.spec, &mounted)?;
-                let mut lower = mounted.layer_dirs;
-                if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
-                    lower = lower.iter().filter_map(|dir| hoist_volume::subpath(dir, sub).ok()).collect();
-                    if lower.is_empty() {
-                        let why = format!("image {source:?} has no directory {sub:?}");
-                        return Err(EngineError::InvalidParameter(why));
-                    }
-                }
-                match lower.len() {
-                    // An overlay of a single directory is just that directory.
-                    1 => ReadyMount::Bind {
-                        source: lower.remove(0),
-                        target,
-                        options: BindOptions { read_only: true, ..BindOptions::default() },
-                    },
-                    _ => ReadyMount::Overlay { lower, target },
-                }
-            }
+            MountKind::Image => image::prepare(engine, record, planned).await?,
             MountKind::Npipe | MountKind::Cluster => return Ok(None),
         }))
     }
@@ -366,7 +348,7 @@ fn tmpfs_options(mount: &Mount) -> Vec<String> {
 
 /// Returns the mounts as shown to users.
 pub(crate) fn mount_points(engine: &EngineInner, record: &ContainerRecord) -> Vec<MountPoint> {
-    let point = |PlannedMount { mount, anonymous }: &PlannedMount| {
+    let point = |PlannedMount { mount, anonymous, .. }: &PlannedMount| {
         let volume = (mount.kind == MountKind::Volume).then(|| mount.source.clone().unwrap_or_default());
         let source = match &volume {
             Some(name) => engine

@@ -3,14 +3,14 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use hoist_runtime::file_tree::{FileTree, TreeBind};
+use hoist_runtime::file_tree::{FileTree, TreeBind, TreeSource};
 use hoist_runtime::launch::Rootfs;
 use hoist_toolbox::blocking;
 
 use super::mounts::{self, SourceContext};
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
-use crate::record::ContainerRecord;
+use crate::record::{ContainerRecord, PlannedMount};
 use crate::rootfs::LayerUnion;
 use crate::spec::{ReadyMount, clean};
 use crate::{EngineError, Result};
@@ -64,13 +64,18 @@ impl EngineInner {
         let has_run = handle.cell().state.started_at.is_some();
         let context = SourceContext { engine: self, record, root: &root, image: &image, has_run };
         let (mut binds, mut opened) = (Vec::new(), Vec::new());
-        for mount in record.mounts.iter().map(|planned| &planned.mount) {
-            match context.prepare(mount, &mut opened).await {
+        for planned @ PlannedMount { mount, .. } in &record.mounts {
+            match context.prepare(planned, &mut opened).await {
                 Ok(Some(ReadyMount::Bind { source, target, options })) => {
-                    let (recursive, read_only) = (options.recursive, options.read_only);
+                    let (source, recursive, read_only) =
+                        (TreeSource::Path(source), options.recursive, options.read_only);
                     binds.push(TreeBind { source, target: clean(&target).into(), recursive, read_only });
                 }
-                Ok(_) => {}
+                Ok(Some(ReadyMount::Overlay { lower, target })) => {
+                    let source = TreeSource::Overlay(lower);
+                    binds.push(TreeBind { source, target: clean(&target).into(), recursive: false, read_only: true });
+                }
+                Ok(Some(ReadyMount::Tmpfs { .. }) | None) => {}
                 Err(error) if access.needs_mount(&mount.target) => return Err(error),
                 Err(error) => tracing::warn!(container = %record.name, %error, "copying without {}", mount.target),
             }
@@ -84,6 +89,7 @@ impl EngineInner {
                 (paths.resolv_conf, "/etc/resolv.conf"),
             ] {
                 if source.exists() && binds.iter().all(|bind| bind.target != Path::new(target)) {
+                    let source = TreeSource::Path(source);
                     binds.push(TreeBind { source, target: target.into(), recursive: false, read_only: true });
                 }
             }

@@ -39,10 +39,13 @@ impl ContainerRecord {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PlannedMount {
-    /// The mount, whose source is a volume's name, a path on the host or an image's id.
+    /// The mount, whose source is a volume's name, a path on the host or an image's name.
     pub mount: Mount,
     /// Whether the volume was created for this container.
     pub anonymous: bool,
+    /// The mounted image. `None` in older records and if the image was missing: each start then looks up the name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<hoist_image::ImageId>,
 }
 
 impl ContainerRecord {

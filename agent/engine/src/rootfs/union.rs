@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ffi::{OsStr, OsString};
+use std::fs::Metadata;
 use std::io::{self, Read};
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -83,12 +84,25 @@ impl LayerUnion {
     pub(crate) fn names(&self, path: &str) -> Vec<String> {
         let Some((dir, UnionEntry::Directory)) = self.resolve(Path::new(path)) else { return Vec::new() };
         let mut names = BTreeSet::new();
-        for layer in &self.layers {
-            let there = std::fs::read_dir(layer.join(&dir)).into_iter().flatten().flatten();
+        for source in self.sources(path) {
+            let there = std::fs::read_dir(source).into_iter().flatten().flatten();
             names.extend(there.map(|entry| entry.file_name()));
         }
         names.retain(|name| self.lookup(&dir.join(name)).is_some());
         names.into_iter().map(|name| name.to_string_lossy().into_owned()).collect()
+    }
+
+    /// Returns where `path` is stored: one regular file, or the directories that are merged, the topmost first.
+    pub(crate) fn sources(&self, path: &str) -> Vec<PathBuf> {
+        match self.resolve(Path::new(path)) {
+            Some((path, UnionEntry::File(layer))) => vec![self.layers[layer].join(path)],
+            Some((path, UnionEntry::Directory)) if path.as_os_str().is_empty() => self.layers.clone(),
+            Some((path, UnionEntry::Directory)) => {
+                let dirs = self.versions(&path).filter(|(_, meta)| meta.is_dir());
+                dirs.map(|(layer, _)| self.layers[layer].join(&path)).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Returns the path without symbolic links, relative to the root, and the kind of file there.
@@ -127,55 +141,45 @@ impl LayerUnion {
 
     /// Returns the kind of file at `path`, whose parents are directories.
     fn lookup(&self, path: &Path) -> Option<UnionEntry> {
-        for (index, layer) in self.layers.iter().enumerate() {
-            let full = layer.join(path);
-            match std::fs::symlink_metadata(&full) {
-                Ok(meta) => {
-                    let kind = meta.file_type();
-                    if kind.is_dir() {
-                        return Some(UnionEntry::Directory);
-                    }
-                    if kind.is_symlink() {
-                        return std::fs::read_link(&full).ok().map(UnionEntry::Link);
-                    }
-                    if kind.is_file() {
-                        return Some(UnionEntry::File(index));
-                    }
-                    use std::os::unix::fs::MetadataExt;
-                    let whiteout = kind.is_char_device() && meta.rdev() == 0;
-                    return if whiteout { None } else { Some(UnionEntry::Other) };
-                }
-                Err(_) if self.hides_lower(layer, path) => return None,
-                Err(_) => {}
-            }
+        let (layer, meta) = self.versions(path).next()?;
+        match meta.file_type() {
+            kind if kind.is_dir() => Some(UnionEntry::Directory),
+            kind if kind.is_symlink() => std::fs::read_link(self.layers[layer].join(path)).ok().map(UnionEntry::Link),
+            kind if kind.is_file() => Some(UnionEntry::File(layer)),
+            // A whiteout.
+            kind if kind.is_char_device() && meta.rdev() == 0 => None,
+            _ => Some(UnionEntry::Other),
         }
-        None
     }
 
-    /// Returns whether one of the parents of `path` in this layer is opaque or not a directory.
-    fn hides_lower(&self, layer: &Path, path: &Path) -> bool {
-        let mut parent = path.parent();
-        while let Some(dir) = parent {
-            if dir.as_os_str().is_empty() {
-                break;
+    /// Returns the layers that have `path` and are not hidden by a higher one, the topmost first.
+    fn versions(&self, path: &Path) -> impl Iterator<Item = (usize, Metadata)> {
+        let mut is_hidden = false;
+        self.layers.iter().enumerate().filter_map(move |(index, layer)| {
+            if is_hidden {
+                return None;
             }
-            let full = layer.join(dir);
-            match std::fs::symlink_metadata(&full) {
-                Ok(meta) if !meta.is_dir() => return true,
-                Ok(_) => {
-                    for name in ["trusted.overlay.opaque", "user.overlay.opaque"] {
-                        let mut value = [0_u8; 1];
-                        if rustix::fs::lgetxattr(&full, name, &mut value) == Ok(1) && value == *b"y" {
-                            return true;
-                        }
-                    }
+            let (mut walked, mut found) = (layer.clone(), None::<Metadata>);
+            // One name at a time: a directory of a higher layer may be a link in this one, which would lead to the host.
+            for name in path {
+                if found.is_some_and(|parent| !parent.is_dir()) {
+                    return None;
                 }
-                Err(_) => {}
+                walked.push(name);
+                let meta = std::fs::symlink_metadata(&walked).ok()?;
+                is_hidden |= !meta.is_dir() || is_opaque(&walked);
+                found = Some(meta);
             }
-            parent = dir.parent();
-        }
-        false
+            Some((index, found?))
+        })
     }
+}
+
+fn is_opaque(dir: &Path) -> bool {
+    ["trusted.overlay.opaque", "user.overlay.opaque"].into_iter().any(|name| {
+        let mut value = [0_u8; 1];
+        rustix::fs::lgetxattr(dir, name, &mut value) == Ok(1) && value == *b"y"
+    })
 }
 
 impl hoist_device::cdi::ImageFileLookup for LayerUnion {
@@ -206,6 +210,19 @@ mod tests {
 
     fn text(union: &LayerUnion, path: &str) -> Option<String> {
         union.read(path).unwrap().map(|bytes| String::from_utf8(bytes).unwrap())
+    }
+
+    #[test]
+    fn a_link_below_a_directory_is_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let [top, low, outside] = ["top", "low", "outside"].map(|name| dir.path().join(name));
+        for path in [&top.join("a"), &low, &outside.join("b")] {
+            fs::create_dir_all(path).unwrap();
+        }
+        symlink(outside, low.join("a")).unwrap();
+        let union = LayerUnion::new(vec![top.clone(), low]);
+        assert_eq!(union.sources("a"), [top.join("a")]);
+        assert!(!union.is_dir("a/b") && union.names("a").is_empty());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::{ImageStore, Snapshot, blocking};
 use crate::error::Error;
 use crate::overlay::{OverlayDirs, mount_detached};
 use crate::quota;
-use crate::store::sync_tree;
+use crate::store::{LayerDirs, sync_tree};
 use crate::unpack::{UnpackOptions, unpack};
 
 impl ImageStore {
@@ -45,6 +45,30 @@ impl ImageStore {
                 Err(error)
             }
         }
+    }
+
+    /// Returns the layer directories of an image that a container mounts, the topmost first. From the first call on,
+    /// they exist as long as the container does, even if the image is removed.
+    #[hoist_toolbox::boxed]
+    pub async fn hold_mounted_image(&self, container_id: &str, image: &ImageId) -> Result<Vec<PathBuf>, Error> {
+        check_id(container_id)?;
+        let _no_collection = self.inner.collecting.read().await;
+        let state = self.inner.state.view();
+        let dir = self.inner.dirs.mounted_images(container_id);
+        let link = dir.join(image.to_string());
+        if let Some(name) = LayerDirs::linked_layer(&link)? {
+            if let Some((top, _)) = state.layers.iter().find(|(_, layer)| layer.dir == name) {
+                return self.layer_paths(top);
+            }
+            // The layers were lost in a power failure; the image may have been pulled again.
+            fs::remove_file(&link).map_err(|e| Error::io("remove", &link, e))?;
+        }
+        let record = state.images.get(image).ok_or_else(|| Error::NotFound(image.to_string()))?;
+        let layers = record.chain.last().map(|top| self.layer_paths(top)).transpose()?.unwrap_or_default();
+        if let Some(top) = layers.first().and_then(|top| top.file_name()) {
+            fs::create_dir_all(&dir).and_then(|()| symlink(top, &link)).map_err(|e| Error::io("create", &link, e))?;
+        }
+        Ok(layers)
     }
 
     /// Limits the size of a new container's own files.
@@ -164,7 +188,7 @@ impl ImageStore {
     pub async fn remove_snapshot(&self, container_id: &str) -> Result<(), Error> {
         check_id(container_id)?;
         let inner = &self.inner;
-        let base = inner.dirs.base(container_id)?;
+        let used = inner.dirs.used_by(container_id)?;
         let dir = inner.dirs.container(container_id);
         quota::remove_limit(&dir);
         inner.dirs.discard(&dir)?;
@@ -177,7 +201,7 @@ impl ImageStore {
         });
         // The image may have been removed while the container was still using its layers.
         let state = inner.state.view();
-        let orphaned = base.is_some_and(|base| {
+        let orphaned = used.into_iter().any(|base| {
             let chain = state.layers.iter().find(|(_, l)| l.dir == base).map(|(c, _)| c);
             chain.is_some_and(|c| !state.images.values().any(|i| i.chain.contains(c)))
         });

@@ -117,18 +117,39 @@ impl LayerDirs {
     pub(crate) fn used_by_containers(&self) -> Result<HashSet<String>, Error> {
         let mut used = HashSet::new();
         for id in names(&self.root.join("c"))? {
-            if let Some(base) = self.base(&id)? {
-                used.insert(base);
-            }
+            used.extend(self.used_by(&id)?);
         }
         Ok(used)
+    }
+
+    /// Returns the topmost layers of a container's image and of the images that it mounts.
+    pub(crate) fn used_by(&self, container: &str) -> Result<Vec<String>, Error> {
+        let mut used = Vec::from_iter(self.base(container)?);
+        let dir = self.mounted_images(container);
+        let links = match fs::read_dir(&dir) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(used),
+            links => links.map_err(|e| Error::io("list", &dir, e))?,
+        };
+        for link in links {
+            used.extend(Self::linked_layer(&link.map_err(|e| Error::io("list", &dir, e))?.path())?);
+        }
+        Ok(used)
+    }
+
+    /// Returns the directory with a link to the topmost layer of each image that a container mounts.
+    pub(crate) fn mounted_images(&self, container: &str) -> PathBuf {
+        self.container(container).join("mounted")
     }
 
     /// Returns the layer that a container is based on. It is stored as the target of a symbolic link, which is never
     /// partly written.
     pub(crate) fn base(&self, container: &str) -> Result<Option<String>, Error> {
-        let link = self.container(container).join("base");
-        match fs::read_link(&link) {
+        Self::linked_layer(&self.container(container).join("base"))
+    }
+
+    /// Returns the layer that a link names; `None` if there is no such link.
+    pub(crate) fn linked_layer(link: &Path) -> Result<Option<String>, Error> {
+        match fs::read_link(link) {
             Ok(target) => Ok(Some(target.to_string_lossy().into_owned()).filter(|t| t != "scratch")),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(Error::io("read", link, e)),

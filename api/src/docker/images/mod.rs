@@ -68,7 +68,7 @@ pub async fn used_by(state: &ApiState) -> Result<Vec<hoist_image::ContainerUse>,
 
 /// Converts containers to the form that the image store needs.
 pub fn users(containers: Vec<hoist_engine::Container>) -> Vec<hoist_image::ContainerUse> {
-    containers.iter().filter_map(hoist_engine::Container::image_use).collect()
+    containers.iter().flat_map(hoist_engine::Container::image_uses).collect()
 }
 
 /// Publishes an event about an image without labels, for example after its removal.

@@ -156,7 +156,7 @@ pub fn mount_object(asked: &dto::Mount) -> Result<Mount, InvalidRequest> {
     if let Some(options) = &asked.image_options {
         mount.subpath = text(options.subpath.clone());
     }
-    if let Some(subpath) = mount.subpath.as_deref().filter(|_| kind == MountKind::Volume) {
+    if let Some(subpath) = mount.subpath.as_deref() {
         if mount.source.is_none() {
             return Err(refuse("must not set Subpath when using anonymous volumes".to_owned()));
         }

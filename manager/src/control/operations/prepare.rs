@@ -9,8 +9,8 @@ use hoist_convert::{
 };
 use hoist_proto::id::NodeId;
 use hoist_proto::spec::{
-    ClientFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, SentFiles, TaskImage,
-    UpOptions, UpRequest,
+    ClientFile, Mount, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, SentFiles,
+    TaskImage, UpOptions, UpRequest,
 };
 use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
@@ -87,6 +87,9 @@ impl ControlApi {
         }
         let mut desired = convert(&project, &chosen, &inputs).map_err(ControlError::Invalid)?;
         self.keep_followed_images(&mut desired, &mut known).await;
+        for image in mounted_images(&desired) {
+            known.images.extend(self.inner.images.find(image).await.map(|id| (image.to_owned(), id)));
+        }
         if request.passed_by.is_none() {
             known.missing = self.missing(&desired).await;
         }
@@ -206,9 +209,23 @@ impl ControlApi {
                 Err(error) => problems.push(format!("image {image}: {error}")),
             }
         }
+        for image in mounted_images(&prepared.desired) {
+            let policy = prepared.options.pull.unwrap_or(PullPolicy::Missing);
+            if policy == PullPolicy::Always || !prepared.known.images.contains_key(image) {
+                let credentials = credentials.get(image).map(String::as_str);
+                let wanted = RequiredImage { image, platform: None, policy, credentials };
+                // The task's node may have an image that this one cannot get; otherwise the task reports the error.
+                let fetched = self.inner.images.ensure(wanted, events).await;
+                prepared.known.images.extend(fetched.map(|id| (image.to_owned(), id)));
+            }
+        }
         self.note_exposed_ports(&prepared.desired, &mut prepared.known).await;
         if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
     }
+}
+
+fn mounted_images(project: &DesiredProject) -> BTreeSet<&str> {
+    project.services.iter().flat_map(|service| &service.spec.task.container.mounts).filter_map(Mount::image).collect()
 }
 
 fn is_name(name: &str) -> bool {

@@ -23,6 +23,9 @@ use crate::{
 
 const DEFAULT_ROUTE_PORT: u16 = 80;
 
+/// Marks the id of a mounted image among the things that a task is bound to.
+const MOUNTED_IMAGE_PREFIX: &str = "image ";
+
 /// Plans every service, dependencies first.
 pub(super) fn plan(
     planner: &mut ProjectPlanner<'_>,
@@ -132,6 +135,8 @@ fn bind(
         };
         bound.extend(hashes.get(other).cloned().or_else(there));
     }
+    let mounted = spec.task.container.mounts.iter().filter_map(|mount| planner.known.images.get(mount.image()?));
+    bound.extend(mounted.map(|id| format!("{MOUNTED_IMAGE_PREFIX}{id}")));
     spec.task.bound_to = bound;
     // Other nodes use exactly the image that this node has, whether or not it is in a registry.
     let known = planner.known;
@@ -315,9 +320,13 @@ fn recreate_cause(
     if spec.task.volumes != now.volumes {
         return Some("a volume changed".into());
     }
-    let is_sent = |name: &&String| name.starts_with(SentFiles::REPOSITORY);
-    if !spec.task.bound_to.iter().filter(is_sent).eq(now.bound_to.iter().filter(is_sent)) {
-        return Some("a mounted file changed".into());
+    for (prefix, why) in
+        [(SentFiles::REPOSITORY, "a mounted file changed"), (MOUNTED_IMAGE_PREFIX, "a mounted image changed")]
+    {
+        let is_of_kind = |name: &&String| name.starts_with(prefix);
+        if !spec.task.bound_to.iter().filter(is_of_kind).eq(now.bound_to.iter().filter(is_of_kind)) {
+            return Some(why.into());
+        }
     }
     if spec.task.bound_to != now.bound_to {
         return Some("a secret, a config or a service that it shares a namespace with changed".into());
