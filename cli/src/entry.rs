@@ -185,6 +185,7 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         let switch = match error.kind() {
             ErrorKind::TooManyValues => switch_with_value(&args, &error),
             ErrorKind::UnknownArgument => short_switch_with_value(&args, &error),
+            ErrorKind::InvalidValue | ErrorKind::ValueValidation => parallel_switch(&args, &error),
             _ => None,
         };
         match switch {
@@ -230,6 +231,15 @@ fn switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(usize, O
         }
         parse_bool(value).map(|on| (index, on.then(|| flag.into())))
     })
+}
+
+/// Finds `--parallel` without a number, which after Compose's `build` and `pull` means no limit.
+fn parallel_switch(args: &[OsString], error: &clap::Error) -> Option<(usize, Option<OsString>)> {
+    let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
+    let command = args.iter().position(|word| word == "build" || word == "pull")?;
+    let index = args.iter().rposition(|word| word == "--parallel").filter(|index| *index > command)?;
+    let has_number = args.get(index + 1).and_then(|word| word.to_str()?.parse::<i64>().ok()).is_some();
+    (flag.starts_with("--parallel ") && !has_number).then(|| (index, Some("--parallel=-1".into())))
 }
 
 /// The exit code for too few or too many arguments. Invalid flags have a different exit code.

@@ -1,6 +1,8 @@
 //! `hoist compose` as users type it, and projects that are started repeatedly.
 
 mod as_docker;
+mod images;
+mod selection;
 
 use std::{
     fs::File,

@@ -121,3 +121,24 @@ fn engine_calls_the_runtime_by_path() {
     engine(&["delete", "--force", &caller.id]).ok();
     engine(&["delete", "--force", &caller.id]).ok();
 }
+
+#[test]
+fn pidfd_is_sent_and_a_cgroup_in_use_is_refused() {
+    const KILL_BY_PIDFD: &str = "import signal, socket, subprocess, sys
+server = socket.create_server('pidfd.sock', family=socket.AF_UNIX)
+child = subprocess.Popen(sys.argv[1:])
+server.settimeout(60)
+signal.pidfd_send_signal(socket.recv_fds(server.accept()[0], 99, 1)[1][0], 9)
+print(child.wait())";
+    let caller = OciRuntimeFixture::new();
+    caller.oci(&["spec"]).ok();
+    caller.config(|config| config["process"]["terminal"] = json!(false));
+    let created = caller.engine(&["create", &caller.id]).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    assert!(created.unwrap().success());
+    let error = caller.oci(&["--root", "other", "run", &caller.id]).fails(1);
+    assert!(error.contains("cgroup is not empty"), "{error}");
+
+    let mut python = Command::new("python3");
+    python.current_dir(caller.path()).args(["-c", KILL_BY_PIDFD, HOIST, "oci", "--root", "state"]);
+    assert_eq!(run(python.args(["exec", "--pidfd-socket", "pidfd.sock", &caller.id, "sleep", "100"])).ok(), "137\n");
+}

@@ -118,8 +118,8 @@ pub struct BuildArgs {
     /// Secret to expose to RUN --mount=type=secret
     #[arg(long = "secret", value_name = "id=ID[,src=FILE|,env=NAME]")]
     pub secrets: Vec<String>,
-    /// SSH agent socket to expose to RUN --mount=type=ssh
-    #[arg(long = "ssh", value_name = "default|ID[=SOCKET]")]
+    /// SSH agent socket or keys to expose to RUN --mount=type=ssh
+    #[arg(long = "ssh", value_name = "default|ID[=SOCKET|KEY,...]")]
     pub ssh: Vec<String>,
     /// Network for RUN steps: default, none, host or the name of a network
     #[arg(long, value_name = "NETWORK", default_value = "default")]

@@ -512,11 +512,14 @@ pub struct ListFormat {
 /// How progress is shown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum ProgressMode {
+    // An empty variable counts as unset.
     #[default]
+    #[value(alias = "")]
     Auto,
     Tty,
     Plain,
     Json,
+    #[value(alias = "none")]
     Quiet,
 }
 

@@ -97,7 +97,9 @@ pub(super) fn discover(
         None => options.current_directory.clone(),
     });
     if working_dir != first {
-        environment = surroundings(options, &working_dir, files, report);
+        // The project's own `.env` file only adds to the first one.
+        let options = LoadOptions { env: environment.into_iter().collect(), ..options.clone() };
+        environment = surroundings(&options, &working_dir, files, report);
     }
     report.checkpoint()?;
     let mut profiles = options.profiles.clone();

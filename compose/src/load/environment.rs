@@ -1,8 +1,9 @@
 //! Fills `environment` from `env_file` and the project's environment, and `labels` from `label_file`.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path as FsPath;
+use std::rc::Rc;
 
 use indexmap::IndexMap;
 
@@ -11,15 +12,20 @@ use super::files::FileAccess;
 use super::node::{Node, NodeEntries, SourceMark, Value};
 use super::report::LoadReport;
 
+/// The variables of included projects, by the section and name of each entry that they define.
+pub(super) type IncludedVariables = BTreeMap<(&'static str, String), Rc<IndexMap<String, String>>>;
+
 /// Resolves the environments and labels, and returns the names of the variables that were looked up.
 pub(super) fn resolve(
     tree: &mut Node,
     environment: &IndexMap<String, String>,
+    included: &IncludedVariables,
     directory: &FsPath,
     files: &dyn FileAccess,
     report: &mut LoadReport,
 ) -> BTreeSet<String> {
     let used = RefCell::default();
+    let variables_of = |section, name: &str| included.get(&(section, name.to_owned())).map_or(environment, Rc::as_ref);
     let environment = TrackedEnvironment { variables: environment, used: &used };
     let mut resolver = EnvironmentResolver { environment, directory, files, report };
     let Some(services) = tree.as_map_mut().and_then(|map| map.get_mut("services")).and_then(Node::as_map_mut) else {
@@ -28,6 +34,7 @@ pub(super) fn resolve(
     for (name, service) in services.iter_mut() {
         let Some(service) = service.as_map_mut() else { continue };
         resolver.report.set_service(Some(name.as_str()));
+        resolver.environment.variables = variables_of("services", name);
         resolver.environment_of(name, service);
         resolver.labels_of(name, service);
         if let Some(build) = service.get_mut("build").and_then(Node::as_map_mut)
@@ -49,6 +56,7 @@ pub(super) fn resolve(
     for section in ["secrets", "configs"] {
         if let Some(resources) = tree.as_map_mut().and_then(|map| map.get_mut(section)).and_then(Node::as_map_mut) {
             for (name, resource) in resources.iter_mut() {
+                resolver.environment.variables = variables_of(section, name);
                 resolver.content_of(section, name, resource);
             }
         }

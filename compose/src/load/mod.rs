@@ -145,6 +145,7 @@ struct MergedFiles {
     working_dir: PathBuf,
     compose_files: Vec<PathBuf>,
     environment: indexmap::IndexMap<String, String>,
+    included_variables: environment::IncludedVariables,
     profiles: Vec<String>,
     mentioned: interpolate::ReferencedVariables,
 }
@@ -158,7 +159,7 @@ fn merged(options: &LoadOptions, files: &dyn FileAccess, report: &mut LoadReport
     let name = name.unwrap_or_default();
     found.environment.insert("COMPOSE_PROJECT_NAME".to_owned(), name.clone());
     let tree = layers.load_root(documents, &found);
-    let mentioned = std::mem::take(&mut layers.mentioned);
+    let LayerLoader { mentioned, included_variables, .. } = layers;
     let mut tree = tree;
     merge::strip_resets(&mut tree);
     empty::remove_empty_texts(&mut tree);
@@ -177,6 +178,7 @@ fn merged(options: &LoadOptions, files: &dyn FileAccess, report: &mut LoadReport
         working_dir: found.working_dir,
         compose_files: found.files.iter().filter_map(ConfigFile::path).map(|path| path.to_owned()).collect(),
         environment: found.environment,
+        included_variables,
         profiles: found.profiles,
         mentioned,
     })
@@ -191,7 +193,14 @@ fn finish(
     schema::check(&merged.tree, schema::SchemaCheckMode::Whole, report);
     let mut used: BTreeSet<String> = merged.mentioned.into_keys().collect();
     if options.resolve_environment {
-        used.extend(environment::resolve(&mut merged.tree, &merged.environment, &merged.working_dir, files, report));
+        used.extend(environment::resolve(
+            &mut merged.tree,
+            &merged.environment,
+            &merged.included_variables,
+            &merged.working_dir,
+            files,
+            report,
+        ));
     }
     formats::read(&mut merged.tree, report);
     if options.check_consistency {

@@ -9,7 +9,7 @@ use crate::support::{self, HOIST, TestHost, wait_until};
 /// The settings of a service that runs until it is stopped.
 const IDLE: &str = "image: busybox, command: sleep 1000, stop_grace_period: 0s";
 
-fn project(text: &str) -> TestHost {
+pub(super) fn project(text: &str) -> TestHost {
     let host = TestHost::new();
     host.busybox();
     host.write("compose.yaml", &format!("name: p\n{}", text.replace("IDLE", IDLE)));
@@ -281,4 +281,93 @@ fn ls_counts_paused_containers() {
     assert!(wait_until(|| host.hoist(&["compose", "ls"]).ok().contains("paused(1), running(1)")));
     host.hoist(&["compose", "unpause", "db"]).ok();
     assert!(wait_until(|| host.hoist(&["compose", "ls"]).ok().contains("running(2)")));
+}
+
+#[test]
+fn env_file_of_the_current_directory_overrides_that_of_the_project() {
+    let host = project("services: {}");
+    host.write(".env", "COMPOSE_FILE=deploy/compose.yaml\nNAME=outer\nCOMPOSE_PROFILES=extra\n");
+    host.write("deploy/.env", "NAME=inner\nTAG=of-${NAME}\n");
+    host.write("deploy/compose.yaml", "services: {web: {image: '$NAME:$TAG', profiles: [extra]}}");
+    assert_eq!(config(&host)["services"]["web"]["image"], "outer:of-outer");
+    let variables = host.hoist(&["compose", "config", "--variables", "--format", "yaml"]).ok();
+    assert!(variables.starts_with("NAME:\n  name: NAME\n"), "{variables}");
+}
+
+#[test]
+fn included_project_takes_values_from_its_own_env_file() {
+    let host = project("include: [part/compose.yaml]\nservices: {outer: {IDLE, environment: [WORD]}}");
+    host.write("part/.env", "WORD=inner\n");
+    let part =
+        "services: {inner: {image: busybox, environment: [WORD], secrets: [s]}}\nsecrets: {s: {environment: WORD}}";
+    host.write("part/compose.yaml", part);
+    let script = "echo $WORD $(cat /run/secrets/s)";
+    assert_eq!(host.hoist(&["compose", "run", "--rm", "inner", "sh", "-c", script]).ok(), "inner inner\n");
+    assert_eq!(config(&host)["services"]["outer"]["environment"]["WORD"], Value::Null);
+}
+
+#[test]
+fn flags_of_run_override_the_service() {
+    let host = project("services: {app: {IDLE, cap_drop: [ALL], cap_add: [CAP_CHOWN, KILL]}}");
+    host.write("extra.env", "A=\"a b\"\nexport B=${A}c\nC=file\n");
+    let script = "echo $A/$B/$C $(grep CapEff /proc/self/status)";
+    let flags = ["compose", "run", "--rm", "--cap-drop=chown", "-eC=flag", "--env-from-file=extra.env", "--labels=a=b"];
+    let output = host.hoist(&[&flags[..], &["app", "sh", "-c", script]].concat()).ok();
+    assert_eq!(output, "a b/a bc/flag CapEff: 0000000000000020\n");
+    assert!(host.hoist(&["compose", "run", "--tty", "app"]).fails(1).contains("the input device is not a TTY"));
+}
+
+#[test]
+fn empty_command_without_an_entrypoint_runs_that_of_the_image() {
+    let host = project("services: {app: {build: ., command: '${COMMAND:-}'}}");
+    host.write("Dockerfile", "FROM busybox\nCMD [\"echo\", \"default\"]\n");
+    assert_eq!(host.hoist(&["compose", "run", "--rm", "app"]).ok(), "default\n");
+}
+
+#[test]
+fn compose_variables_set_progress_and_names() {
+    let host = project("services: {app: {IDLE}}");
+    host.write(".env", "COMPOSE_COMPATIBILITY=true\n");
+    let variables = [("COMPOSE_PROGRESS", "quiet"), ("COMPOSE_ANSI", "")];
+    let done = support::run(host.command(HOIST).envs(variables).args(["compose", "--no-ansi", "up", "-d"]));
+    assert_eq!((done.code, done.stderr.as_str()), (0, ""));
+    assert_eq!(host.hoist(&["ps", "--format", "{{.Names}}"]).ok(), "p_app_1\n");
+}
+
+#[test]
+fn watch_follows_directories_that_appear_and_disappear() {
+    let host = project(
+        "services: {app: {IDLE, develop: {watch: [{action: sync, path: first, target: /tmp/first, x-initialSync: true},
+  {action: sync, path: later, target: /tmp/later}]}}}",
+    );
+    host.write("first", "");
+    host.hoist(&["up", "-d"]).ok();
+    let mut watch = host.command(HOIST).args(["watch", "--no-up"]).stderr(Stdio::null()).spawn().unwrap();
+    let has = |path| host.hoist(&["exec", "p-app-1", "test", "-e", path]).code == 0;
+    let started = wait_until(|| has("/tmp/first"));
+    host.write("later/kept", "");
+    let file = host.write("later/old/file", "");
+    let copied = wait_until(|| has("/tmp/later/old/file") && has("/tmp/later/kept"));
+    std::fs::rename(file.parent().unwrap(), host.path().join("moved")).unwrap();
+    let removed = wait_until(|| !has("/tmp/later/old"));
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    assert_eq!([started, copied, removed, has("/tmp/later/kept")], [true; 4]);
+}
+
+#[test]
+fn volume_flag_of_run_names_a_volume_of_the_project() {
+    let host =
+        project("services: {db: {IDLE, volumes: ['data:/data']}, tool: {IDLE}}\nvolumes: {data: {labels: [a=b]}}");
+    host.hoist(&["compose", "run", "--rm", "-v", "data:/restore", "tool", "touch", "/restore/rows"]).ok();
+    assert_eq!(host.hoist(&["compose", "run", "--rm", "db", "ls", "/data"]).ok(), "rows\n");
+    assert_eq!(host.hoist(&["volume", "ls", "--format", r#"{{.Name}} {{.Label "a"}}"#]).ok(), "p_data b\n");
+}
+
+#[test]
+fn publish_filter_matches_the_port_of_the_host() {
+    let host = project("services: {web: {IDLE, ports: ['8080:80'], expose: [81]}}");
+    host.hoist(&["up", "-d"]).ok();
+    let count = |filter| host.hoist(&["ps", "-qf", filter]).ok().lines().count();
+    assert_eq!(["publish=8080", "publish=80", "publish=81", "expose=8080"].map(count), [1, 1, 0, 0]);
 }

@@ -171,7 +171,11 @@ impl GlobalScope {
 
     /// Returns the given proxy arguments, which are only in the environment of each `RUN`.
     pub fn proxies(&self) -> impl Iterator<Item = (&str, &str)> {
-        PROXY_ARGS.into_iter().filter_map(|name| self.build_arg(name).map(|value| (name, value)))
+        PROXY_ARGS.into_iter().filter_map(|name| {
+            // Programs disagree on the case, so each spelling also sets the other.
+            let spellings = PROXY_ARGS.into_iter().filter(|other| other.eq_ignore_ascii_case(name));
+            Some((name, std::iter::once(name).chain(spellings).find_map(|name| self.build_arg(name))?))
+        })
     }
 
     /// Returns the given arguments that no `ARG` of the file declares, for a warning.
@@ -370,7 +374,7 @@ mod tests {
         assert_eq!(stage.lookup("X"), Some("y".into()));
         assert_eq!(stage.lookup("TARGETPLATFORM"), Some("linux/arm/v7".into()));
         assert_eq!(stage.args().map(|(name, _)| name).collect::<Vec<_>>(), ["W", "TARGETPLATFORM", "X"]);
-        assert_eq!(global.proxies().collect::<Vec<_>>(), [("HTTP_PROXY", "p")]);
+        assert_eq!(global.proxies().collect::<Vec<_>>(), [("HTTP_PROXY", "p"), ("http_proxy", "p")]);
         let file = parse("Dockerfile", b"ARG V\nFROM a").unwrap();
         assert_eq!(global.unused(&file), ["ZZ"]);
     }

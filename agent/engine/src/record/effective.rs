@@ -23,6 +23,8 @@ pub(crate) fn effective(
 ) -> Result<EffectiveConfig> {
     let entrypoint = spec.entrypoint.clone().or_else(|| image.entrypoint.clone()).unwrap_or_default();
     let command = match (&spec.command, &spec.entrypoint) {
+        // Without an entrypoint, an empty command would leave nothing to run.
+        (Some(command), None) if command.is_empty() && entrypoint.is_empty() => image.cmd.clone().unwrap_or_default(),
         (Some(command), _) => command.clone(),
         // The image's arguments were meant for its own entrypoint.
         (None, Some(_)) => Vec::new(),

@@ -9,7 +9,6 @@ use serde::Deserialize;
 
 use super::auth::Authenticator;
 use super::client::RegistryPool;
-use super::endpoint::RegistryEndpoint;
 use super::repository::Repository;
 use super::site::{RegistrySession, RequestPurpose};
 use crate::error::Error;
@@ -146,7 +145,7 @@ impl RegistryPool {
             #[serde(default)]
             results: Vec<RegistrySearchResult>,
         }
-        let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &self.options())).await?;
+        let endpoint = self.endpoint_of(domain).await?;
         let site = RegistrySession::new(endpoint, Authenticator::new(auth, Vec::new()), false);
         let path = format!("/v1/search?q={}&n={limit}", encoded(words));
         // A user is waiting for the result, so the request is not repeated.

@@ -69,7 +69,7 @@ impl RegistryPool {
                 sites.push(RegistrySession::new(endpoint, Authenticator::new(None, scopes()), true));
             }
         }
-        let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &options)).await?;
+        let endpoint = self.endpoint_of(domain).await?;
         sites.push(RegistrySession::new(endpoint, Authenticator::new(auth, scopes()), false));
         Ok(Repository::new(reference, sites, options, self.exchange.clone()))
     }
@@ -108,7 +108,7 @@ impl RegistryPool {
         endpoints.clear();
     }
 
-    pub(super) async fn endpoint(
+    async fn endpoint(
         &self,
         key: &str,
         make: impl FnOnce() -> Result<RegistryEndpoint, Error>,
@@ -122,10 +122,20 @@ impl RegistryPool {
         Ok(endpoint)
     }
 
+    pub(super) async fn endpoint_of(&self, domain: &str) -> Result<Arc<RegistryEndpoint>, Error> {
+        let options = self.options();
+        let addresses = super::endpoint::insecure_addresses(domain, &options).await;
+        if addresses.is_empty() {
+            return self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &options)).await;
+        }
+        let key = format!("{domain} at {addresses:?}");
+        self.endpoint(&key, || RegistryEndpoint::for_insecure_addresses(domain, &addresses, &options)).await
+    }
+
     /// Checks credentials against a registry, as `login` does. Returns a refresh token that can be stored instead of
     /// the password, if the registry issues one.
     pub(crate) async fn check(&self, domain: &str, auth: RegistryCredentials) -> Result<Option<String>, Error> {
-        let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &self.options())).await?;
+        let endpoint = self.endpoint_of(domain).await?;
         let site = RegistrySession::new(endpoint, Authenticator::for_login(auth), false);
         site.send_checked(&site.call(Method::GET, "/v2/"), (RequestPurpose::Login, domain), &()).await?;
         Ok(site.authenticator.refresh_token())

@@ -2,7 +2,7 @@
 
 use std::error::Error as _;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +74,17 @@ impl RegistryEndpoint {
     /// Returns the endpoint for a reference's domain.
     pub(crate) fn for_domain(domain: &str, options: &ImageStoreOptions) -> Result<RegistryEndpoint, Error> {
         let address = if domain == crate::reference::DEFAULT_DOMAIN { "registry-1.docker.io" } else { domain };
-        RegistryEndpoint::new(domain, address, None, options)
+        RegistryEndpoint::new(domain, address, None, &[], options)
+    }
+
+    /// Returns the endpoint for a domain with [`insecure_addresses`]. It connects to no others, so that a name server
+    /// cannot turn off TLS for the rest of the world.
+    pub(crate) fn for_insecure_addresses(
+        domain: &str,
+        addresses: &[SocketAddr],
+        options: &ImageStoreOptions,
+    ) -> Result<RegistryEndpoint, Error> {
+        RegistryEndpoint::new(domain, domain, None, addresses, options)
     }
 
     /// Returns the endpoint for a mirror, whose address may lack a scheme.
@@ -86,7 +96,7 @@ impl RegistryEndpoint {
         };
         let address = address.trim_end_matches('/');
         let host = address.split('/').next().unwrap_or(address);
-        let mut endpoint = RegistryEndpoint::new(host, host, scheme, options)?;
+        let mut endpoint = RegistryEndpoint::new(host, host, scheme, &[], options)?;
         endpoint.address = address.to_owned();
         Ok(endpoint)
     }
@@ -116,10 +126,13 @@ impl RegistryEndpoint {
         name: &str,
         host: &str,
         scheme: Option<&'static str>,
+        insecure_addresses: &[SocketAddr],
         options: &ImageStoreOptions,
     ) -> Result<RegistryEndpoint, Error> {
         let loopback = is_loopback(host);
-        let insecure = loopback || options.insecure_registries.iter().any(|entry| covers(entry, host));
+        let insecure = loopback
+            || !insecure_addresses.is_empty()
+            || options.insecure_registries.iter().any(|entry| covers(entry, host));
         let files = tls::RegistryCertFiles::find(&options.certs_dirs, name);
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls::config(&files, insecure)?)
@@ -129,6 +142,10 @@ impl RegistryEndpoint {
             .tcp_user_timeout(options.retry.stalled)
             .pool_max_idle_per_host(4)
             .redirect(reqwest::redirect::Policy::limited(10));
+        let builder = match insecure_addresses {
+            [] => builder,
+            addresses => builder.resolve_to_addrs(host_only(host), addresses),
+        };
         // A proxy on another machine cannot reach this machine's loopback addresses.
         let builder = if loopback { builder.no_proxy() } else { proxy::apply(builder, &options.proxies)? };
         let client = builder.build().map_err(|e| Error::invalid(format!("HTTP client for {name}"), describe(&e)))?;
@@ -264,6 +281,20 @@ fn covers(entry: &str, address: &str) -> bool {
         return true;
     }
     host_only(address).parse().is_ok_and(|ip| in_network(entry, ip))
+}
+
+/// Returns the addresses of a registry's name that are in the networks among the insecure registries.
+pub(super) async fn insecure_addresses(domain: &str, options: &ImageStoreOptions) -> Vec<SocketAddr> {
+    let networks: Vec<&String> = options.insecure_registries.iter().filter(|entry| entry.contains('/')).collect();
+    if networks.is_empty() || domain == crate::reference::DEFAULT_DOMAIN {
+        return Vec::new();
+    }
+    // Behind a proxy the name need not resolve here.
+    let found = tokio::net::lookup_host((host_only(domain), 0)).await.into_iter().flatten();
+    let mut covered: Vec<_> =
+        found.filter(|address| networks.iter().any(|network| in_network(network, address.ip()))).collect();
+    covered.sort();
+    covered
 }
 
 /// Returns whether an address is in a network in CIDR form.

@@ -101,6 +101,9 @@ pub(super) struct OciCreateArgs {
     /// File to write the process ID to
     #[arg(long, value_name = "FILE")]
     pub pid_file: Option<PathBuf>,
+    /// Unix socket to which a pidfd of the process is sent
+    #[arg(long, value_name = "SOCKET")]
+    pub pidfd_socket: Option<PathBuf>,
     /// Enter the root by moving it over the old one; for a root that is an initramfs
     #[arg(long)]
     pub no_pivot: bool,
@@ -179,6 +182,9 @@ pub(super) struct OciExecArgs {
     /// File to write the process ID to
     #[arg(long, value_name = "FILE")]
     pub pid_file: Option<PathBuf>,
+    /// Unix socket to which a pidfd of the process is sent
+    #[arg(long, value_name = "SOCKET")]
+    pub pidfd_socket: Option<PathBuf>,
     /// SELinux label
     #[arg(long, value_name = "LABEL")]
     pub process_label: Option<String>,

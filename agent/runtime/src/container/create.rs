@@ -10,6 +10,7 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::record::{OciContainerRecord, OciContainerStatus, START_SOCKET, put};
 use super::{Error, OciContainerRuntime, cgroup_path, check_id, foreground, io_error};
+use crate::cgroup::{Cgroup, CgroupPath};
 use crate::launch::parent::{self, ExtraLaunchOptions};
 use crate::launch::plan::ContainerPlan;
 use crate::launch::wire::{ChildMessage, LaunchChannel};
@@ -23,6 +24,7 @@ pub(crate) struct OciCreateOptions {
     /// The socket to which the master of the terminal is sent.
     pub console_socket: Option<PathBuf>,
     pub pid_file: Option<PathBuf>,
+    pub pidfd_socket: Option<PathBuf>,
     pub no_pivot: bool,
     pub no_new_keyring: bool,
     /// Descriptors that the command gets as 3, 4, ….
@@ -84,6 +86,7 @@ impl OciContainerRuntime {
             other => other.map_err(|error| io_error(format!("make {}", dir.display()))(error.into()))?,
         }
         let mut new = DirectoryRollback(Some(dir.clone()));
+        check_cgroup(&cgroup)?;
         let extra = ExtraLaunchOptions {
             hold: if hold {
                 Some(listen(&dir).map_err(io_error(format!("listen in {}", dir.display())))?)
@@ -115,6 +118,7 @@ impl OciContainerRuntime {
         let record = OciContainerRecord::new(id, &spec, &bundle, &rootfs, &cgroup, launched.pid);
         let result =
             self.settle(&record, &spec, &dir, &mut launched, options.console_socket.as_deref()).and_then(|()| {
+                foreground::send_pidfd(options.pidfd_socket.as_deref(), &launched)?;
                 options.pid_file.as_ref().map_or(Ok(()), |file| put(file, launched.pid.to_string().as_bytes()))
             });
         if let Err(error) = result {
@@ -206,6 +210,21 @@ fn strip_root(spec: &mut Spec, root: &Path) {
             mount.set_destination(inside);
         }
     }
+}
+
+/// Refuses an existing cgroup that is in use: deleting the container would kill its other processes, and in a frozen one
+/// the start would never finish.
+fn check_cgroup(path: &CgroupPath) -> Result<(), Error> {
+    let Ok(cgroup) = Cgroup::open(path) else { return Ok(()) };
+    // Reading fails if the cgroup exists in only some hierarchies.
+    let problem = if cgroup.procs().is_ok_and(|processes| !processes.is_empty()) {
+        "container's cgroup is not empty"
+    } else if cgroup.is_frozen().unwrap_or(false) {
+        "container's cgroup unexpectedly frozen"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Usage(format!("{problem}: {path}; choose another linux.cgroupsPath or container id")))
 }
 
 fn check_console(terminal: bool, options: &OciCreateOptions) -> Result<(), Error> {

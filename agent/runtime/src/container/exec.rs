@@ -33,6 +33,7 @@ pub(crate) struct OciExecOptions {
     pub ignore_paused: bool,
     pub console_socket: Option<PathBuf>,
     pub pid_file: Option<PathBuf>,
+    pub pidfd_socket: Option<PathBuf>,
     pub preserved: Vec<OwnedFd>,
     pub keep_terminal: bool,
 }
@@ -43,6 +44,11 @@ impl OciContainerRuntime {
         let record = self.record(id)?;
         match record.status() {
             OciContainerStatus::Paused if options.ignore_paused => {}
+            OciContainerStatus::Paused => {
+                return Err(Error::Usage(format!(
+                    "cannot exec in a paused container: resume {id:?} or use --ignore-paused"
+                )));
+            }
             OciContainerStatus::Running | OciContainerStatus::Created => {}
             status => return Err(Error::Status { operation: "exec in", id: id.to_owned(), status }),
         }
@@ -76,6 +82,7 @@ impl OciContainerRuntime {
             _ => Ok(()),
         };
         let result = sent.and_then(|()| {
+            foreground::send_pidfd(options.pidfd_socket.as_deref(), &launched)?;
             options.pid_file.as_ref().map_or(Ok(()), |file| put(file, launched.pid.to_string().as_bytes()))
         });
         if let Err(error) = result {

@@ -26,13 +26,24 @@ pub(super) fn stdio(terminal: bool, has_console_socket: bool) -> ContainerStdio 
 
 /// Sends a terminal's master to the console socket.
 pub(super) fn send_terminal(socket: &Path, master: &OwnedFd) -> io::Result<()> {
+    send_descriptor(socket, b"/dev/ptmx", master)
+}
+
+/// Sends the pidfd of a process to the socket of `--pidfd-socket`, if there is one.
+pub(super) fn send_pidfd(socket: Option<&Path>, process: &LaunchedProcess) -> Result<(), super::Error> {
+    let Some(socket) = socket else { return Ok(()) };
+    send_descriptor(socket, b"pidfd", &process.pidfd)
+        .map_err(super::io_error(format!("send the pidfd to {}", socket.display())))
+}
+
+/// Sends a descriptor with a name, which receivers may display.
+fn send_descriptor(socket: &Path, name: &[u8], descriptor: &OwnedFd) -> io::Result<()> {
     let socket = UnixStream::connect(socket)?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    let fds = [master.as_fd()];
+    let fds = [descriptor.as_fd()];
     control.push(SendAncillaryMessage::ScmRights(&fds));
-    // The bytes are the terminal's name, which receivers may display.
-    rustix::net::sendmsg(&socket, &[IoSlice::new(b"/dev/ptmx")], &mut control, SendFlags::NOSIGNAL)?;
+    rustix::net::sendmsg(&socket, &[IoSlice::new(name)], &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
 }
 

@@ -93,7 +93,7 @@ pub(crate) fn start(exec: ExecIntoOptions<'_>) -> Result<LaunchedProcess, Launch
         state.set_pid(Some(exec.init));
         state.set_status(oci_spec::runtime::ContainerState::Running);
         seccomp::send_listener(path, exec.spec.version(), pid, metadata, &state, listener.as_fd())
-            .step_with(|| format!("send the system call filter's listener to {}", path.display()))
+            .step_with(|| format!("failed to connect with seccomp agent at {}", path.display()))
             .map_err(Into::into)
     })?;
     Ok(LaunchedProcess { pid, pidfd: guard.disarm(), terminal })

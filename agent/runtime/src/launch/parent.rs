@@ -362,7 +362,7 @@ pub(crate) fn send_listener(
     };
     let state = state(plan, id, bundle, pid, ContainerState::Creating);
     crate::seccomp::send_listener(path, &plan.version, pid, filter.metadata.as_deref(), &state, listener.as_fd())
-        .step_with(|| format!("send the system call filter's listener to {}", path.display()))
+        .step_with(|| format!("failed to connect with seccomp agent at {}", path.display()))
         .map_err(Into::into)
 }
 

@@ -48,7 +48,7 @@ pub enum SeccompError {
     Metadata,
     /// The notify action is used as the default, or for system calls that are needed to send the filter to its
     /// listener.
-    #[error("linux.seccomp: SCMP_ACT_NOTIFY cannot be the default action, nor apply to write")]
+    #[error("linux.seccomp: SCMP_ACT_NOTIFY cannot be used for the write syscall or as the default action")]
     Notify,
     /// This build has no system call numbers for the machine that it runs on.
     #[error("linux.seccomp: filters are not supported on this architecture")]

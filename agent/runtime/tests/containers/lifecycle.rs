@@ -166,7 +166,7 @@ fn pause_freezes_container() {
     assert_eq!(bundle.state()["status"], "paused");
     let refused = bundle.oci(&["exec", "{}", "true"]);
     assert_eq!(refused.code, 255);
-    assert!(refused.err.contains("it is paused"), "{}", refused.err);
+    assert!(refused.err.contains("cannot exec in a paused container"), "{}", refused.err);
     assert_eq!(bundle.oci(&["resume", "{}"]).code, 0);
     assert_eq!(bundle.state()["status"], "running");
     assert_eq!(bundle.oci(&["resume", "{}"]).code, 1);

@@ -186,9 +186,12 @@ impl ContainerListFilter {
                     let (Ok(first), Ok(last)) = (first.parse::<u16>(), last.parse::<u16>()) else { return false };
                     all.iter().any(|(key, bindings)| {
                         let Some((port, of)) = key.split_once('/') else { return false };
-                        of == protocol
-                            && port.parse().is_ok_and(|port: u16| (first..=last).contains(&port))
-                            && (kind == "expose" || bindings.is_some())
+                        let fits = |port: &str| port.parse().is_ok_and(|port: u16| (first..=last).contains(&port));
+                        // For `publish`, Docker's manual uses the container's port, and its daemon the host's.
+                        let publishes = bindings
+                            .as_ref()
+                            .is_some_and(|bindings| fits(port) || bindings.iter().any(|bound| fits(&bound.host_port)));
+                        of == protocol && if kind == "expose" { fits(port) } else { publishes }
                     })
                 })
         })

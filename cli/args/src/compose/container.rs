@@ -146,7 +146,7 @@ pub struct RunArgs {
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", action = ArgAction::Set)]
     pub interactive: bool,
     /// Set a label: `KEY=VALUE`.
-    #[arg(short, long)]
+    #[arg(short, long, alias = "labels")]
     pub label: Vec<String>,
     /// Name of the container.
     #[arg(long)]
@@ -191,7 +191,7 @@ pub struct RunArgs {
     #[arg(short, long)]
     pub user: Option<String>,
     /// Mount a volume.
-    #[arg(short, long)]
+    #[arg(short, long, alias = "volumes")]
     pub volume: Vec<String>,
     /// Working directory in the container.
     #[arg(short, long)]

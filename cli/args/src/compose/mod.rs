@@ -142,6 +142,9 @@ pub struct BuildArgs {
     pub check: bool,
     #[command(flatten)]
     pub builder: BuilderChoice,
+    /// Remove intermediate containers even if the build fails; this is always done.
+    #[arg(long, hide = true)]
+    pub force_rm: bool,
     /// Memory limit for RUN steps.
     #[arg(short, long, value_name = "BYTES")]
     pub memory: Option<String>,
@@ -166,8 +169,8 @@ pub struct BuildArgs {
     /// Attach an SBOM, the list of packages, to each image.
     #[arg(long, value_name = "SBOM", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub sbom: Option<String>,
-    /// SSH agent socket to expose to RUN --mount=type=ssh.
-    #[arg(long, value_name = "default|ID[=SOCKET]")]
+    /// SSH agent socket or keys to expose to RUN --mount=type=ssh.
+    #[arg(long, value_name = "default|ID[=SOCKET|KEY,...]")]
     pub ssh: Vec<String>,
     /// Also build the services that these depend on.
     #[arg(long)]
@@ -180,9 +183,9 @@ pub struct ConfigArgs {
     /// Print only these services and their dependencies.
     #[arg(value_name = "SERVICE")]
     pub only: Vec<String>,
-    /// Output format.
-    #[arg(long, value_enum, default_value = "yaml")]
-    pub format: ConfigFormat,
+    /// Output format [default: yaml; a table for --variables].
+    #[arg(long, value_enum)]
+    pub format: Option<ConfigFormat>,
     /// Print the environment that interpolation uses.
     #[arg(long)]
     pub environment: bool,
@@ -430,6 +433,9 @@ pub struct PullArgs {
     /// Include the services that these depend on.
     #[arg(long)]
     pub include_deps: bool,
+    /// Pull one image at a time.
+    #[arg(long, hide = true)]
+    pub no_parallel: bool,
     /// When to pull.
     #[arg(long, value_enum)]
     pub policy: Option<PullPolicyChoice>,

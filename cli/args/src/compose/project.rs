@@ -54,6 +54,9 @@ pub struct ProjectArgs {
     /// When to use colours and other control characters; auto means on a terminal.
     #[arg(long, value_enum, value_name = "WHEN", env = "COMPOSE_ANSI", hide_env = true, global = true)]
     pub ansi: Option<AnsiMode>,
+    /// The same as `--ansi never`.
+    #[arg(long, hide = true)]
+    pub no_ansi: bool,
     /// Name containers and images with underscores (`app_web_1`), as Compose V1 did.
     #[arg(
         long,
@@ -75,7 +78,7 @@ pub struct ProjectArgs {
     )]
     pub parallel: Option<ParallelLimit>,
     /// How to show progress; auto means tty (live lines) on a terminal, and plain elsewhere.
-    #[arg(long, value_enum, value_name = "TYPE", global = true)]
+    #[arg(long, value_enum, value_name = "TYPE", env = "COMPOSE_PROGRESS", hide_env = true, global = true)]
     pub progress: Option<ProgressMode>,
     /// Show which files are read, and the reason for each step.
     #[arg(long, global = true)]
@@ -88,6 +91,8 @@ pub struct ProjectArgs {
 /// When to use colours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum AnsiMode {
+    // An empty variable counts as unset.
+    #[value(alias = "")]
     Auto,
     Always,
     Never,
@@ -96,6 +101,10 @@ pub enum AnsiMode {
 /// A limit on simultaneous operations; `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParallelLimit(Option<usize>);
+
+impl ParallelLimit {
+    pub const ONE: Self = Self(Some(1));
+}
 
 impl ProjectArgs {
     /// Returns the maximum number of images to build, pull or push at the same time.

@@ -157,7 +157,7 @@ pub struct DownArgs {
     #[arg(short, long, value_name = "SECONDS")]
     pub timeout: Option<u64>,
     /// Also remove the named volumes in the file and anonymous volumes.
-    #[arg(short, long)]
+    #[arg(short, long, alias = "volume")]
     pub volumes: bool,
 }
 

@@ -39,9 +39,8 @@ pub fn size() -> Option<(u16, u16)> {
 /// Checks that standard input is a terminal if both `-t` and `-i` are used.
 pub fn check(tty: bool, stdin: bool) -> Result<(), Failure> {
     if tty && stdin && !io::stdin().is_terminal() {
-        return Err(
-            Failure::new("standard input is not a terminal").hint("to use a pipe or file as input, use -i without -t")
-        );
+        return Err(Failure::new("the input device is not a TTY: standard input is not a terminal")
+            .hint("to use a pipe or file as input, use -i without -t"));
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod options;
 mod output;
 mod parallel;
 mod screen;
+mod ssh_agent;
 pub mod storage;
 mod view;
 
@@ -96,6 +97,7 @@ struct PreparedBuild {
     /// The directories to which local caches are written.
     caches: Vec<PathBuf>,
     sent: Vec<String>,
+    agents: Vec<ssh_agent::TemporaryAgent>,
 }
 
 /// Sends the contexts and completes the request.
@@ -106,6 +108,7 @@ async fn prepare(cx: &Context, job: BuildJob, view: &mut BuildView) -> Result<Pr
             "--ssh requires the daemon on this machine: the agent's socket cannot be forwarded over the network",
         ));
     }
+    let agents = ssh_agent::resolve_sockets(&mut order.ssh).await?;
     let mut sent = Vec::new();
     let sending = async {
         context::send_all(cx, source, file, inline, contexts, &mut order, &mut sent, view).await?;
@@ -116,7 +119,7 @@ async fn prepare(cx: &Context, job: BuildJob, view: &mut BuildView) -> Result<Pr
         Ok(caches)
     };
     match sending.await {
-        Ok(caches) => Ok(PreparedBuild { order, destinations, caches, sent }),
+        Ok(caches) => Ok(PreparedBuild { order, destinations, caches, sent, agents }),
         Err(failure) => {
             forget(cx, sent).await;
             Err(failure)
@@ -133,7 +136,7 @@ async fn forget(cx: &Context, sent: Vec<String>) {
 
 /// Runs the build and fetches the results.
 async fn perform(cx: &Context, ready: PreparedBuild, view: &mut BuildView) -> Result<Option<BuildResult>, Failure> {
-    let PreparedBuild { order, destinations, caches, sent } = ready;
+    let PreparedBuild { order, destinations, caches, sent, agents } = ready;
     let outcome = async {
         view.dockerfile(&order.dockerfile_name, &order.dockerfile);
         let (check, asked) = (order.check, order.call.is_some());
@@ -191,6 +194,7 @@ async fn perform(cx: &Context, ready: PreparedBuild, view: &mut BuildView) -> Re
         Ok(Some(result))
     }
     .await;
+    drop(agents);
     forget(cx, sent).await;
     outcome
 }

@@ -325,7 +325,7 @@ pub fn secret(entry: &str) -> Result<(String, Vec<u8>), Failure> {
     Ok((id, bytes))
 }
 
-/// Parses `default`, `ID` or `ID=SOCKET`, and returns the path of the agent's socket.
+/// Parses `ID`, `ID=SOCKET` or `ID=KEY[,KEY…]`, and returns the id and the paths.
 pub fn agent(entry: &str) -> Result<(String, String), Failure> {
     let (id, path) = entry.split_once('=').unwrap_or((entry, ""));
     let path = match path {
@@ -335,13 +335,7 @@ pub fn agent(entry: &str) -> Result<(String, String), Failure> {
         })?,
         path => path.to_owned(),
     };
-    use std::os::unix::fs::FileTypeExt;
-    if !fs_err::metadata(&path)?.file_type().is_socket() {
-        return Err(Failure::new(format!("--ssh {entry}: {path} is not the socket of an SSH agent"))
-            .hint("key files are not supported; add the key to an agent with ssh-add"));
-    }
-    let whole = fs_err::canonicalize(&path)?;
-    Ok((id.to_owned(), whole.to_string_lossy().into_owned()))
+    Ok((id.to_owned(), path))
 }
 
 /// Parses the name of an image, or `type=…,key=value,…`.

@@ -29,6 +29,10 @@ pub const INTERRUPTED_EXIT_CODE: i64 = 130;
 pub struct ForegroundOptions {
     /// The services whose output is shown.
     pub services: Vec<String>,
+    /// The services that the command line names, if any. It ends when they have exited, even if their dependencies run.
+    pub named: Vec<String>,
+    /// Whether a change to a file may start them again.
+    pub watches: bool,
     /// When `up` began, by the daemon's clock. Output from before is not shown.
     pub began: String,
     /// Containers that `up` has started; some may have exited already.
@@ -85,8 +89,8 @@ impl ShutdownSignals {
     }
 }
 
-/// Shows the project's output until all containers have stopped. Stops the project on a signal, or if a container's
-/// exit requires it.
+/// Shows the project's output until its containers have stopped. Stops the project on a signal, or if a
+/// container's exit requires it.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(
     context: &Context,
@@ -101,6 +105,7 @@ pub async fn run(
     let choice = FollowSelection {
         followed: Box::new(|container: &Container| project.services.contains_key(container.service())),
         shown: Box::new(|container: &Container| how.services.iter().any(|service| service == container.service())),
+        awaited: if how.watches { Vec::new() } else { how.named.clone() },
         strict: false,
     };
     let (mut live, present) =
@@ -128,7 +133,8 @@ pub async fn run(
             }
         }
     };
-    stop(context, args, project, how.timeout, &mut live, &mut signals).await?;
+    let options = stop_options(context, project, &how.named, &how.started, how.timeout).await?;
+    stop(context, args, project, &options, &mut live, &mut signals).await?;
     match (code, &how.exit_code_from) {
         (None, _) => Ok(Exit::OK),
         (Some(_), Some(service)) => Ok(Exit::container(exit_code(context, project, service, &codes).await?)),
@@ -146,9 +152,9 @@ pub async fn stop_interrupted(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
-    timeout: Option<u64>,
+    options: &StopOptions,
 ) -> CommandResult {
-    follow::follow(context, args, "stop", stop_request(context, project, timeout)?).await?;
+    follow::follow(context, args, "stop", stop_request(context, project, options)?).await?;
     Ok(Exit::container(INTERRUPTED_EXIT_CODE))
 }
 
@@ -157,12 +163,13 @@ async fn stop(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
-    timeout: Option<u64>,
+    options: &StopOptions,
     live: &mut ProjectFollower<'_>,
     signals: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let begun = StopTimer::begin();
-    let stopping = follow::follow(context, args, "stop", stop_request(context, project, timeout)?);
+    live.set_awaited(options.services.clone());
+    let stopping = follow::follow(context, args, "stop", stop_request(context, project, options)?);
     tokio::pin!(stopping);
     let mut runs = true;
     loop {
@@ -177,7 +184,7 @@ async fn stop(
             },
             () = signals.next() => {
                 context.printer.say("Killing");
-                lifecycle::signal_all(context, &project.name, &[], "SIGKILL").await?;
+                lifecycle::signal_all(context, &project.name, &options.services, "SIGKILL").await?;
             }
         }
     }
@@ -187,18 +194,30 @@ async fn stop(
     Ok(())
 }
 
+/// Returns what the end of `up` stops. If it names services, dependencies that were running before it keep running.
+pub async fn stop_options(
+    context: &Context,
+    project: &Project,
+    named: &[String],
+    started: &BTreeSet<String>,
+    timeout: Option<u64>,
+) -> Result<StopOptions, Failure> {
+    let mut services: Vec<String> = project.services.keys().cloned().collect();
+    if !named.is_empty() {
+        let mut found = containers::list(context, &project.name, &[], ContainerSelection::All).await?;
+        found.retain(|container| started.contains(&container.id));
+        services.retain(|name| named.contains(name) || found.iter().any(|container| container.service() == name));
+    }
+    Ok(StopOptions { services, timeout: timeout.map(std::time::Duration::from_secs), ..StopOptions::default() })
+}
+
 fn stop_request<'a>(
     context: &'a Context,
     project: &Project,
-    timeout: Option<u64>,
+    options: &StopOptions,
 ) -> Result<DaemonRequest<'a>, Failure> {
-    let options = StopOptions {
-        services: project.services.keys().cloned().collect(),
-        timeout: timeout.map(std::time::Duration::from_secs),
-        ..StopOptions::default()
-    };
     let path = format!("/hoist/v1/projects/{}/stop", path_segment(&project.name));
-    Ok(context.client.post(path).json(&options)?)
+    Ok(context.client.post(path).json(options)?)
 }
 
 /// Returns the exit code of a service's container, after all containers have stopped.

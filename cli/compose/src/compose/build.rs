@@ -16,7 +16,7 @@ use indexmap::IndexSet;
 
 use super::{
     args::{BuildArgs, ContainerCreationArgs, ProjectArgs, PullChoice},
-    project,
+    project, pull,
 };
 use crate::build::builders;
 use crate::build::{
@@ -37,6 +37,8 @@ pub struct BuildOverrides {
     pub memory: Option<u64>,
     pub provenance: Option<String>,
     pub sbom: Option<String>,
+    /// Whether the image is only needed to run the service on the daemon's machine.
+    pub one_platform: bool,
 }
 
 /// `hoist compose build`.
@@ -72,6 +74,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Co
         memory: flags.memory.as_deref().map(unit::parse_bytes).transpose()?.filter(|bytes| *bytes > 0),
         provenance: flags.provenance.clone(),
         sbom: flags.sbom.clone(),
+        one_platform: false,
     };
     let found = build(context, args, &project, &wanted, &choice, flags.quiet).await?;
     Ok(if flags.check && found { Exit::FAILED } else { Exit::OK })
@@ -96,19 +99,48 @@ pub async fn build_required_images(
     for service in chosen.services.values().filter(|service| service.build.is_some()) {
         let always = make.build || make.pull == PullChoice::Build || service.pull_policy.as_deref() == Some("build");
         let image = project.image_of(service);
-        if always || !is_here(context, &image).await? {
+        if always || !(is_here(context, &image).await? || pull_instead(context, args, service, make).await?) {
             wanted.push(service.name.clone());
         }
     }
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    build(context, args, project, &wanted, &BuildOverrides::default(), make.quiet_build).await?;
+    let choice = BuildOverrides { one_platform: !has_several_nodes(context).await?, ..BuildOverrides::default() };
+    build(context, args, project, &wanted, &choice, make.quiet_build).await?;
     let images = wanted.iter().filter_map(|name| project.services.get(name)).map(|service| project.image_of(service));
     Ok(if args.dry_run { images.collect() } else { Vec::new() })
 }
 
-async fn is_here(context: &Context, image: &str) -> Result<bool, Failure> {
+async fn has_several_nodes(context: &Context) -> Result<bool, Failure> {
+    Ok(context.client.info().await?.swarm.nodes > 1)
+}
+
+/// Pulls the image of a service that has a build section, if a policy says so or the sources are not here. Returns
+/// whether that has made the build unnecessary.
+///
+/// Without a policy Compose pulls first too, but the name of a local image may belong to a stranger in the registry.
+async fn pull_instead(
+    context: &Context,
+    args: &ProjectArgs,
+    service: &Service,
+    make: &ContainerCreationArgs,
+) -> Result<bool, Failure> {
+    let sources = service.build.as_ref().and_then(|build| build.context.as_deref()).map(ContextLocation::parse);
+    let prefers_pull = match (make.pull, service.pull_policy.as_deref()) {
+        (PullChoice::Never, _) | (PullChoice::Policy, Some("never")) => false,
+        (PullChoice::Policy, None) => matches!(sources, Some(ContextLocation::Directory(path)) if !path.exists()),
+        _ => true,
+    };
+    let Some(image) = service.image.as_ref().filter(|_| prefers_pull) else { return Ok(false) };
+    if args.dry_run {
+        return Ok(true);
+    }
+    pull::try_pull(context, args, (image.clone(), service.platform.clone()), make.quiet_pull).await?;
+    is_here(context, image).await
+}
+
+pub(super) async fn is_here(context: &Context, image: &str) -> Result<bool, Failure> {
     match context.client.get(format!("/images/{}/json", path_segment(image))).done().await {
         Ok(()) => Ok(true),
         Err(error) if error.status() == Some(404) => Ok(false),
@@ -244,9 +276,10 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &BuildOverri
     labels.insert(label::SERVICE.to_owned(), service.name.clone());
     let mut tags = vec![project.image_of(service)];
     tags.extend(build.tags.iter().cloned());
-    let platforms = match (build.platforms.is_empty(), &service.platform) {
-        (true, Some(platform)) => vec![platform.clone()],
-        _ => build.platforms.clone(),
+    let platforms = match (&service.platform, build.platforms.as_slice()) {
+        (Some(platform), listed) if listed.is_empty() || choice.one_platform => vec![platform.clone()],
+        (None, [_, _, ..]) if choice.one_platform => Vec::new(),
+        (_, listed) => listed.to_vec(),
     };
     let order = BuildRequestBody {
         target: build.target.clone(),
@@ -279,7 +312,9 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &BuildOverri
         check: choice.check,
         ..BuildRequestBody::default()
     };
-    let destination = OutputDestination::on_daemon(RequestedOutput::stored_image(choice.push));
+    // The default name, PROJECT-SERVICE, names no registry.
+    let push = choice.push && service.image.is_some();
+    let destination = OutputDestination::on_daemon(RequestedOutput::stored_image(push));
     Ok(BuildJob {
         source,
         file,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, credentials, failure::Failure};
 use hoist_compose::{
     LoadOptions, ServiceErrorPolicy, load_model,
     model::{DependencySelection, Project},
@@ -37,7 +37,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, config: &ConfigArgs) -> 
         let project = if args.all_resources { project } else { project.without_unused_resources() };
         match part(context, config, &project).await? {
             Some(lines) => lines,
-            None => canonical(&project, config.format),
+            None => canonical(&project, config.format.unwrap_or_default()),
         }
     };
     if config.quiet {
@@ -96,8 +96,7 @@ fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> 
         ConfigArgs { hash: Some(_), .. } => {
             return Err(Failure::usage("--hash cannot be used with --no-interpolate or --no-normalize"));
         }
-        ConfigArgs { format: ConfigFormat::Json, .. } => format!("{:#}\n", loaded.model),
-        ConfigArgs { .. } => hoist_compose::model::to_yaml(&loaded.model),
+        ConfigArgs { format, .. } => formatted(&loaded.model, format.unwrap_or_default()),
     })
 }
 
@@ -127,9 +126,9 @@ async fn part(context: &Context, config: &ConfigArgs, project: &Project) -> Resu
     } else if let Some(which) = &config.hash {
         Some(hashes(project, which)?)
     } else if config.lock_image_digests {
-        Some(lock(context, project, config.format).await?)
+        Some(lock(context, project, config.format.unwrap_or_default()).await?)
     } else if config.resolve_image_digests {
-        Some(canonical(&pinned(context, project.clone()).await?, config.format))
+        Some(canonical(&pinned(context, project.clone()).await?, config.format.unwrap_or_default()))
     } else {
         None
     })
@@ -153,7 +152,9 @@ async fn pinned(context: &Context, mut project: Project) -> Result<Project, Fail
     for service in project.services.values_mut() {
         if let Some(image) = service.image.as_mut().filter(|image| !image.contains('@')) {
             let path = format!("/distribution/{}/json", hoist_cli_base::client::path_segment(image));
-            let answer: serde_json::Value = context.client.get(path).read().await?;
+            let login = credentials::header_for(context, image)?;
+            let answer: serde_json::Value =
+                context.client.get(path).header_opt("x-registry-auth", login).read().await?;
             let digest = answer["Descriptor"]["digest"]
                 .as_str()
                 .ok_or_else(|| Failure::new(format!("the registry did not return a digest for {image}")))?;
@@ -171,35 +172,40 @@ pub(super) async fn lock(context: &Context, project: &Project, format: ConfigFor
         .iter()
         .filter_map(|(name, service)| Some((name.clone(), serde_json::json!({ "image": service.image.as_ref()? }))))
         .collect();
-    let value = serde_json::json!({ "services": services });
-    Ok(match format {
-        ConfigFormat::Json => format!("{value:#}\n"),
-        ConfigFormat::Yaml => hoist_compose::model::to_yaml(&value),
-    })
+    Ok(formatted(&serde_json::json!({ "services": services }), format))
 }
 
-/// Returns a table of the variables used in the files.
-fn variables(context: &Context, options: &LoadOptions, format: ConfigFormat) -> Result<String, Failure> {
+fn formatted(value: &serde_json::Value, format: ConfigFormat) -> String {
+    match format {
+        ConfigFormat::Json => format!("{value:#}\n"),
+        ConfigFormat::Yaml => hoist_compose::model::to_yaml(value),
+    }
+}
+
+/// Returns the variables used in the files, by default as a table.
+fn variables(context: &Context, options: &LoadOptions, format: Option<ConfigFormat>) -> Result<String, Failure> {
     let loaded =
         load_model(&LoadOptions { interpolate: false, ..options.clone() }).map_err(|e| Failure::new(e.to_string()))?;
     for warning in &loaded.warnings {
         context.printer.warn(warning.to_string());
     }
-    if format == ConfigFormat::Json {
+    if let Some(format) = format {
+        // Compose spells the keys differently in each format.
+        let key = |name: &str| if format == ConfigFormat::Yaml { name.to_lowercase() } else { name.to_owned() };
         let map: serde_json::Map<String, serde_json::Value> = loaded
             .variables
             .iter()
             .map(|variable| {
                 let value = serde_json::json!({
-                    "Name": variable.name,
-                    "DefaultValue": variable.default.clone().unwrap_or_default(),
-                    "PresenceValue": variable.alternate.clone().unwrap_or_default(),
-                    "Required": variable.required,
+                    key("Name"): variable.name,
+                    key("DefaultValue"): variable.default.clone().unwrap_or_default(),
+                    key("PresenceValue"): variable.alternate.clone().unwrap_or_default(),
+                    key("Required"): variable.required,
                 });
                 (variable.name.clone(), value)
             })
             .collect();
-        return Ok(format!("{:#}\n", serde_json::Value::Object(map)));
+        return Ok(formatted(&map.into(), format));
     }
     let titles = ["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"].map(str::to_owned);
     let rows: Vec<Vec<String>> = loaded

@@ -2,6 +2,7 @@
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use hoist_docker::dto::container::ProjectContainerList;
+use hoist_proto::label::PRE_START_OF;
 
 /// An entry in the daemon's list of a project's containers.
 pub use hoist_docker::dto::container::ContainerListEntry as Container;
@@ -15,6 +16,23 @@ pub enum ContainerSelection {
     All,
     /// All containers, including the one-off ones of `run`.
     WithOneOff,
+    /// Running containers, including one-off ones.
+    RunningWithOneOff,
+}
+
+impl ContainerSelection {
+    fn includes_stopped(self) -> bool {
+        matches!(self, Self::All | Self::WithOneOff)
+    }
+
+    fn includes_one_off(self) -> bool {
+        matches!(self, Self::WithOneOff | Self::RunningWithOneOff)
+    }
+}
+
+/// Returns the service that a container belongs to; for a `pre_start` step, the one that it prepares.
+pub fn owner(container: &Container) -> &str {
+    container.labels.get(PRE_START_OF).map_or(container.service(), String::as_str)
 }
 
 /// Returns the project's containers, ordered by service and number. An empty list of services selects all of them.
@@ -25,21 +43,21 @@ pub async fn list(
     which: ContainerSelection,
 ) -> Result<Vec<Container>, Failure> {
     let path = format!("/hoist/v1/projects/{}/containers", path_segment(project));
-    let listed: ProjectContainerList =
-        context.client.get(path).flag("all", which != ContainerSelection::Running).answer().await?;
+    let listed: ProjectContainerList = context.client.get(path).flag("all", which.includes_stopped()).answer().await?;
     for warning in listed.warnings {
         context.printer.warn(warning);
     }
     let mut found = listed.containers;
     found.retain(|container| {
         (services.is_empty() || services.iter().any(|service| service == container.service()))
-            && (which == ContainerSelection::WithOneOff || !container.is_one_off())
+            && (which.includes_one_off() || !container.is_one_off())
     });
     found.sort_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
     Ok(found)
 }
 
 /// Returns the container of a service that a command such as `exec` applies to: the one with this number, or the first.
+/// One-off containers come last.
 ///
 /// # Errors
 /// Returns an error if the service has no such container.
@@ -53,10 +71,10 @@ pub async fn find_one(
     let services = [service.to_owned()];
     let found = list(context, project, &services, which).await?;
     let wanted = |container: &&Container| index.is_none_or(|index| index == 0 || container.number() == index);
-    if let Some(container) = found.iter().find(wanted) {
+    if let Some(container) = found.iter().filter(wanted).min_by_key(|container| container.is_one_off()) {
         return Ok(container.clone());
     }
-    let state = if which == ContainerSelection::Running { "is not running" } else { "has no container" };
+    let state = if which.includes_stopped() { "has no container" } else { "is not running" };
     Err(match index.filter(|_| !found.is_empty()) {
         Some(index) => {
             let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect();

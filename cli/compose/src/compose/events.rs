@@ -25,7 +25,7 @@ struct JsonEventLine<'a> {
 
 #[hoist_toolbox::boxed(local)]
 pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &flags.services).await?;
     let bound = |flag, text: &Option<String>| text.as_deref().map(|text| time::parse(flag, text)).transpose();
     let mut lines =

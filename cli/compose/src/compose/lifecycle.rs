@@ -4,11 +4,7 @@ pub mod condition;
 mod one_off;
 mod restart;
 
-use std::{
-    collections::BTreeSet,
-    io::{self, IsTerminal},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_cli_base::{
     CommandResult, Context, Exit,
@@ -16,17 +12,16 @@ use hoist_cli_base::{
     failure::Failure,
     progress::{ProgressBoard, ProgressStatus},
 };
-use hoist_cli_engine::unresponsive::StopTimer;
+use hoist_cli_engine::{prompt::confirm, unresponsive::StopTimer};
 use hoist_compose::model::Project;
-use hoist_proto::label::PRE_START_OF;
-use hoist_proto::spec::{DownOptions, ImageRemoval, ProjectDetail, RmOptions, StartOptions, StopOptions};
+use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
 use serde::Serialize;
 
 use super::{
     args::{DownArgs, KillArgs, ProjectArgs, RmArgs, RmiChoice, ServicesArgs, StartArgs, StopArgs},
     containers::{self, Container, ContainerSelection},
     follow,
-    project::{self, OrphanPolicy, ResolvedProject},
+    project::{self, OrphanPolicy, ResolvedProject, records},
     providers::{self, ProviderCommand},
 };
 
@@ -35,7 +30,7 @@ pub use restart::restart;
 /// `hoist down`.
 #[hoist_toolbox::boxed(local)]
 pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &down.services).await?;
     let orphans = known.project.as_ref().map(|project| OrphanPolicy::of(down.remove_orphans, project)).transpose()?;
     let options = DownOptions {
@@ -68,30 +63,21 @@ async fn remove(
     known: &ResolvedProject,
     options: &DownOptions,
 ) -> Result<(), Failure> {
-    let Some(project) = known.project.as_ref().filter(|_| options.services.is_empty()) else {
+    if !options.services.is_empty() {
         return change(context, args, &known.name, "down", options).await.map(drop);
-    };
+    }
     let records = records(context, &known.name).await?;
     let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "down");
     let had_containers =
         options.remove_orphans && one_off::remove_containers(context, &mut board, &known.name, options.volumes).await?;
     let had_resources =
-        one_off::remove_resources(context, &mut board, project, records.as_ref(), options.volumes).await?;
+        one_off::remove_resources(context, &mut board, known, records.as_ref(), options.volumes).await?;
     board.finish();
     // The control plane would only warn that there is nothing to remove.
     if (had_containers || had_resources) && records.is_none() && options.images.is_none() {
         return Ok(());
     }
     change(context, args, &known.name, "down", options).await.map(drop)
-}
-
-/// Returns the control plane's records of a project; `None` if it has none.
-async fn records(context: &Context, project: &str) -> Result<Option<ProjectDetail>, Failure> {
-    match context.client.get(format!("/hoist/v1/projects/{}", path_segment(project))).read().await {
-        Ok(records) => Ok(Some(records)),
-        Err(error) if error.status() == Some(404) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Leaves out the services of the file that have not been created. Returns `None` if nothing remains to be done.
@@ -152,7 +138,7 @@ async fn end_providers(
 /// `hoist compose stop`.
 #[hoist_toolbox::boxed(local)]
 pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &stop.services).await?;
     if args.dry_run {
         return print_dry_run(context, &known, &stop.services, "stop").await;
@@ -168,7 +154,7 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Com
 /// `hoist compose start`.
 #[hoist_toolbox::boxed(local)]
 pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &start.services).await?;
     if args.dry_run {
         return print_dry_run(context, &known, &start.services, "start").await;
@@ -185,22 +171,27 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
 /// `hoist compose rm`.
 #[hoist_toolbox::boxed(local)]
 pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &rm.services).await?;
-    let mut found = known.containers(context, &rm.services, ContainerSelection::All).await?;
-    found.retain(|container| rm.stop || !container.is_running());
+    let mut found = known.own_containers(context, &rm.services, ContainerSelection::All).await?;
+    let running = found.iter().filter(|container| !rm.stop && container.is_running());
+    let running: BTreeSet<String> = running.map(|container| containers::owner(container).to_owned()).collect();
+    for service in rm.services.iter().filter(|service| running.contains(*service)) {
+        context.printer.warn(format!("service {service:?} is running, and only stopped containers are removed"));
+    }
+    found.retain(|container| !running.contains(containers::owner(container)));
     if found.is_empty() {
         context.printer.say("No stopped containers");
         return Ok(Exit::OK);
     }
     let names: Vec<&str> = found.iter().map(Container::name).collect();
     if args.dry_run {
-        return print_dry_run(context, &known, &rm.services, "remove").await;
+        return print_containers(context, &found, "remove");
     }
     if !rm.force && !confirm(context, &format!("Going to remove {}", names.join(", ")))? {
         return Ok(Exit::FAILED);
     }
-    let Some(services) = created_services(context, &known, &rm.services).await? else { return Ok(Exit::OK) };
+    let services = found.iter().map(|container| container.service().to_owned()).collect();
     let options = RmOptions { services, inactive: known.inactive(), stop: rm.stop, volumes: rm.volumes, timeout: None };
     change(context, args, &known.name, "rm", &options).await
 }
@@ -208,12 +199,15 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandRe
 /// `hoist compose kill`.
 #[hoist_toolbox::boxed(local)]
 pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &kill.services).await?;
+    let found = match kill.remove_orphans {
+        true => known.containers(context, &kill.services, ContainerSelection::Running).await?,
+        false => known.own_containers(context, &kill.services, ContainerSelection::Running).await?,
+    };
     if args.dry_run {
-        return print_dry_run(context, &known, &kill.services, "kill").await;
+        return print_containers(context, &found, "kill");
     }
-    let found = known.containers(context, &kill.services, ContainerSelection::Running).await?;
     for_each_container(context, args, "kill", &found, ("Killing", "Killed"), |container| {
         context.client.post(format!("/containers/{}/kill", path_segment(&container.id))).query("signal", &kill.signal)
     })
@@ -233,12 +227,7 @@ pub async fn clear_orphans(
 ) -> Result<(), Failure> {
     let known = all_services(project);
     let mut found = containers::list(context, &project.name, &[], ContainerSelection::All).await?;
-    // A container of a `pre_start` step belongs to the service that it prepares.
-    let owner = |container: &Container| container.labels.get(PRE_START_OF).cloned();
-    found.retain(|container| {
-        let service = owner(container).unwrap_or_else(|| container.service().to_owned());
-        !known.contains(&service)
-    });
+    found.retain(|container| !known.iter().any(|name| name == containers::owner(container)));
     if found.is_empty() {
         return Ok(());
     }
@@ -293,13 +282,13 @@ async fn engine_verb(
     words: (&str, &str),
     state: &str,
 ) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &flags.services).await?;
-    if args.dry_run {
-        return print_dry_run(context, &known, &flags.services, verb).await;
-    }
-    let mut found = known.containers(context, &flags.services, ContainerSelection::Running).await?;
+    let mut found = known.own_containers(context, &flags.services, ContainerSelection::Running).await?;
     found.retain(|container| container.state == state);
+    if args.dry_run {
+        return print_containers(context, &found, verb);
+    }
     for_each_container(context, args, verb, &found, words, |container| {
         context.client.post(format!("/containers/{}/{verb}", path_segment(&container.id)))
     })
@@ -374,21 +363,12 @@ fn all_services(project: &Project) -> Vec<String> {
 
 /// Prints what a command would do to each container.
 async fn print_dry_run(context: &Context, known: &ResolvedProject, services: &[String], verb: &str) -> CommandResult {
-    for container in known.containers(context, services, ContainerSelection::All).await? {
+    print_containers(context, &known.containers(context, services, ContainerSelection::All).await?, verb)
+}
+
+fn print_containers(context: &Context, found: &[Container], verb: &str) -> CommandResult {
+    for container in found {
         context.printer.line(format!("{verb} container {} ({})", container.name(), container.state))?;
     }
     Ok(Exit::OK)
-}
-
-/// Asks the user for confirmation. Fails without a terminal.
-fn confirm(context: &Context, question: &str) -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(
-            Failure::new(format!("{question}: cannot ask for confirmation without a terminal")).hint("add --force")
-        );
-    }
-    context.printer.say(format!("{question}\nAre you sure? [yN]"));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

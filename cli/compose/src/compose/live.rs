@@ -34,8 +34,16 @@ pub struct ContainerExit {
 pub struct FollowSelection<'a> {
     pub followed: Box<dyn Fn(&Container) -> bool + 'a>,
     pub shown: Box<dyn Fn(&Container) -> bool + 'a>,
+    /// The services that are followed until they exit; empty means all. The others are only followed meanwhile.
+    pub awaited: Vec<String>,
     /// Whether unreadable output is an error instead of a warning.
     pub strict: bool,
+}
+
+impl FollowSelection<'_> {
+    fn awaits(&self, container: &Container) -> bool {
+        self.awaited.is_empty() || self.awaited.iter().any(|service| service == container.service())
+    }
 }
 
 /// A container that is followed.
@@ -112,13 +120,20 @@ impl<'a> ProjectFollower<'a> {
         self.sources.insert(source.container.id.clone(), source);
     }
 
-    /// Shows output until a container exits. Returns `None` once none is running.
+    pub fn set_awaited(&mut self, services: Vec<String>) {
+        self.choice.awaited = services;
+    }
+
+    /// Shows output until a container exits. Returns `None` once none of the awaited ones is running.
     pub async fn next(&mut self) -> Result<Option<ContainerExit>, Failure> {
         loop {
             if let Some(end) = self.ends.pop_front() {
                 return Ok(Some(end));
             }
-            let idle = self.sources.values().all(|source| !source.runs && !source.reading);
+            let idle = self
+                .sources
+                .values()
+                .all(|source| if source.runs { !self.choice.awaits(&source.container) } else { !source.reading });
             if idle && !self.may_return && !self.any_running().await? {
                 return Ok(None);
             }
@@ -133,20 +148,20 @@ impl<'a> ProjectFollower<'a> {
         }
     }
 
-    /// Shows the remaining output after all containers have exited.
+    /// Shows the remaining output after the awaited containers have exited.
     pub async fn finish(&mut self) -> Result<(), Failure> {
-        while self.sources.values().any(|source| source.reading) {
+        while self.sources.values().any(|source| source.reading && self.choice.awaits(&source.container)) {
             let Some(said) = self.from.recv().await else { break };
             self.hear(said)?;
         }
         Ok(())
     }
 
-    /// Returns whether a container is still running, or about to be restarted by its policy.
+    /// Returns whether an awaited container is still running, or about to be restarted by its policy.
     async fn any_running(&mut self) -> Result<bool, Failure> {
         let mut found = false;
         for container in containers::list(self.context, self.project, &[], ContainerSelection::All).await? {
-            if let Some(source) = self.sources.get_mut(&container.id) {
+            if let Some(source) = self.sources.get_mut(&container.id).filter(|_| self.choice.awaits(&container)) {
                 source.runs = container.is_running();
                 found |= source.runs;
             }

@@ -15,7 +15,7 @@ use super::{
 
 #[hoist_toolbox::boxed(local)]
 pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &logs.services).await?;
     let span = LogRange {
         follow: logs.follow,
@@ -31,7 +31,12 @@ pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> Comm
     let mut view = LogView::new(context.printer, LogStyle { prefix: !logs.no_log_prefix, colour: !logs.no_color });
     if logs.follow {
         let began = project_events::now(context).await?;
-        let choice = FollowSelection { followed: Box::new(wanted), shown: Box::new(|_| true), strict: true };
+        let choice = FollowSelection {
+            followed: Box::new(wanted),
+            shown: Box::new(|_| true),
+            awaited: Vec::new(),
+            strict: true,
+        };
         let (mut live, present) = ProjectFollower::open(context, &known.name, (view, span), choice, began).await?;
         present.into_iter().for_each(|container| live.add(container, false));
         while live.next().await?.is_some() {}

@@ -53,7 +53,7 @@ async fn with_style(
     command: impl AsyncFnOnce(&Context) -> CommandResult,
 ) -> CommandResult {
     let mut context = context.clone();
-    match project.ansi {
+    match project.no_ansi.then_some(AnsiMode::Never).or(project.ansi) {
         None | Some(AnsiMode::Auto) => {}
         Some(AnsiMode::Always) => context.printer = context.printer.with_ansi(true),
         Some(AnsiMode::Never) => context.printer = context.printer.with_ansi(false),

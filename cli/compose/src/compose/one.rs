@@ -13,9 +13,9 @@ use super::{
 /// `hoist compose exec`: interactive, and with a pseudo-terminal if the command runs in a terminal.
 #[hoist_toolbox::boxed(local)]
 pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
-    let found =
-        containers::find_one(context, &known.name, &exec.service, exec.index, ContainerSelection::Running).await?;
+    let known = project::resolve_project(context, args).await?;
+    let which = if exec.index.is_some() { ContainerSelection::Running } else { ContainerSelection::RunningWithOneOff };
+    let found = containers::find_one(context, &known.name, &exec.service, exec.index, which).await?;
     let terminal = std::io::IsTerminal::is_terminal(&std::io::stdin()) && context.printer.out_is_terminal();
     if args.dry_run {
         return say(context, &format!("exec in container {}: {}", found.name(), exec.command.join(" ")));
@@ -42,7 +42,7 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Com
 /// `hoist compose attach`.
 #[hoist_toolbox::boxed(local)]
 pub async fn attach(context: &Context, args: &ProjectArgs, attach: &AttachArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     let found =
         containers::find_one(context, &known.name, &attach.service, attach.index, ContainerSelection::Running).await?;
     if args.dry_run {
@@ -64,7 +64,7 @@ pub async fn attach(context: &Context, args: &ProjectArgs, attach: &AttachArgs) 
 /// `hoist compose commit`.
 #[hoist_toolbox::boxed(local)]
 pub async fn commit(context: &Context, args: &ProjectArgs, commit: &CommitArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     let found =
         containers::find_one(context, &known.name, &commit.service, commit.index, ContainerSelection::All).await?;
     if args.dry_run {
@@ -92,7 +92,7 @@ pub async fn commit(context: &Context, args: &ProjectArgs, commit: &CommitArgs) 
 /// `hoist compose export`.
 #[hoist_toolbox::boxed(local)]
 pub async fn export(context: &Context, args: &ProjectArgs, export: &ExportArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     let found =
         containers::find_one(context, &known.name, &export.service, export.index, ContainerSelection::All).await?;
     if args.dry_run {
@@ -105,7 +105,7 @@ pub async fn export(context: &Context, args: &ProjectArgs, export: &ExportArgs) 
 /// `hoist compose cp`: copies from one container, or to all containers of a service.
 #[hoist_toolbox::boxed(local)]
 pub async fn cp(context: &Context, args: &ProjectArgs, cp: &CpArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     let which = if cp.all { ContainerSelection::WithOneOff } else { ContainerSelection::All };
     let flags = |source: String, destination: String| engine::CpArgs {
         archive: cp.archive,
@@ -168,7 +168,7 @@ fn service_path(text: &str) -> Option<(&str, &str)> {
 /// `hoist compose stats`.
 #[hoist_toolbox::boxed(local)]
 pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     let services: Vec<String> = stats.service.iter().cloned().collect();
     known.check_services(context, &services).await?;
     let which = if stats.all { ContainerSelection::All } else { ContainerSelection::Running };

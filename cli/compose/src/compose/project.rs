@@ -1,16 +1,13 @@
 //! Determines a command's project: with its files loaded, or only its name.
 
-use std::{
-    collections::BTreeMap,
-    env,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, env, path::Path};
 
-use hoist_cli_base::{Context, failure::Failure, spec::CallerEnvironment};
+use hoist_cli_base::{Context, client::path_segment, failure::Failure, spec::CallerEnvironment};
 use hoist_compose::{
     ConfigFile, LoadOptions, ServiceErrorPolicy, load,
     model::{Project, hoist_keys},
 };
+use hoist_proto::spec::ProjectDetail;
 use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
@@ -39,7 +36,7 @@ pub fn load_for(context: &Context, args: &ProjectArgs, services: &[String]) -> R
 
 fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Result<Project, Failure> {
     let mut project = load_with(context, &options)?;
-    project.compatibility = args.compatibility;
+    project.compatibility = args.compatibility || is_enabled(&project, "COMPOSE_COMPATIBILITY");
     if args.verbose {
         let files: Vec<String> = project.compose_files.iter().map(|path| path.display().to_string()).collect();
         context.printer.say(format!(
@@ -50,8 +47,14 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
         ));
     }
     fill_proxies(&mut project, &context.proxies);
+    fill_platform(&mut project);
     as_me::apply(context, &mut project, &CallerEnvironment::from_process())?;
     Ok(if args.all_resources { project } else { project.without_unused_resources() })
+}
+
+/// Returns whether a variable is true, in the environment or in `.env`.
+fn is_enabled(project: &Project, name: &str) -> bool {
+    project.environment.get(name).is_some_and(|value| hoist_toolbox::parse_bool(value) == Some(true))
 }
 
 /// Applies the proxies from the client's configuration to containers and builds that do not set them.
@@ -62,6 +65,15 @@ fn fill_proxies(project: &mut Project, proxies: &[(String, String)]) {
             for (name, value) in proxies {
                 given.entry(name.clone()).or_insert_with(|| Some(value.clone()));
             }
+        }
+    }
+}
+
+/// Applies `DOCKER_DEFAULT_PLATFORM` to the services that set no platform.
+fn fill_platform(project: &mut Project) {
+    if let Some(platform) = project.environment.get("DOCKER_DEFAULT_PLATFORM").filter(|value| !value.is_empty()) {
+        for service in project.services.values_mut() {
+            service.platform.get_or_insert_with(|| platform.clone());
         }
     }
 }
@@ -134,9 +146,7 @@ impl OrphanPolicy {
     /// # Errors
     /// Returns an error if both removing and ignoring orphans are requested.
     pub fn of(remove: bool, project: &Project) -> Result<Self, Failure> {
-        let set = |name: &str| {
-            project.environment.get(name).is_some_and(|value| hoist_toolbox::parse_bool(value) == Some(true))
-        };
+        let set = |name| is_enabled(project, name);
         match (remove || set("COMPOSE_REMOVE_ORPHANS"), set("COMPOSE_IGNORE_ORPHANS")) {
             (true, true) => Err(Failure::usage("COMPOSE_IGNORE_ORPHANS and --remove-orphans cannot be combined")),
             (true, false) => Ok(Self::Remove),
@@ -150,7 +160,7 @@ impl OrphanPolicy {
 #[derive(Debug)]
 pub struct ResolvedProject {
     pub name: String,
-    /// `None` when only the name was given and there are no files.
+    /// `None` when only the name was given and the project's files are not here.
     pub project: Option<Project>,
 }
 
@@ -169,6 +179,20 @@ impl ResolvedProject {
     ) -> Result<Vec<containers::Container>, Failure> {
         let (mut found, inactive) = (containers::list(context, &self.name, services, which).await?, self.inactive());
         found.retain(|container| !services.is_empty() || !inactive.iter().any(|name| name == container.service()));
+        Ok(found)
+    }
+
+    /// Like [`Self::containers`], but without orphans unless they are named: another file may share the project's name.
+    pub async fn own_containers(
+        &self,
+        context: &Context,
+        services: &[String],
+        which: containers::ContainerSelection,
+    ) -> Result<Vec<containers::Container>, Failure> {
+        let mut found = containers::list(context, &self.name, services, which).await?;
+        if let Some(project) = self.project.as_ref().filter(|_| services.is_empty()) {
+            found.retain(|container| project.services.contains_key(containers::owner(container)));
+        }
         Ok(found)
     }
 
@@ -197,25 +221,46 @@ impl ResolvedProject {
 
 /// Returns the project for commands on existing containers. A name without files is enough, and the files may contain
 /// services that could not be started.
-pub fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<ResolvedProject, Failure> {
-    let name_alone = args.files.is_empty() && env::var_os("COMPOSE_FILE").is_none();
-    match &args.project_name {
-        Some(name) if name_alone && hoist_compose::find_files(&directory(args)).is_empty() => {
-            Ok(ResolvedProject { name: name.clone(), project: None })
-        }
-        _ => {
-            let project = load_as(
-                context,
-                args,
-                LoadOptions { faults: ServiceErrorPolicy::PassOver, ..options(context, args)? },
-            )?;
-            Ok(ResolvedProject { name: project.name.clone(), project: Some(project) })
-        }
+pub async fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<ResolvedProject, Failure> {
+    let options = LoadOptions { faults: ServiceErrorPolicy::PassOver, ..options(context, args)? };
+    let variable = |name: &str| options.env.get(name).filter(|value| !value.is_empty()).cloned();
+    let names_files = !args.files.is_empty() || variable("COMPOSE_FILE").is_some();
+    let name = args.project_name.clone().or_else(|| variable("COMPOSE_PROJECT_NAME")).filter(|_| !names_files);
+    let loaded = load_as(context, args, options);
+    let Some(name) = name else {
+        return loaded.map(|project| ResolvedProject { name: project.name.clone(), project: Some(project) });
+    };
+    // A file that happens to be in or above the current directory may be another project's.
+    let records = records(context, &name).await?;
+    let belongs_here = records.as_ref().is_some_and(|records| was_started_here(records, args));
+    let project = match loaded {
+        // Without its file, `down --volumes` could not spare the services of inactive profiles.
+        loaded if belongs_here => Some(loaded?),
+        loaded => loaded.ok().filter(|project| records.is_none_or(|records| defines_all_services(project, &records))),
+    };
+    Ok(ResolvedProject { name, project })
+}
+
+/// Returns the control plane's records of a project; `None` if it has none.
+pub async fn records(context: &Context, project: &str) -> Result<Option<ProjectDetail>, Failure> {
+    match context.client.get(format!("/hoist/v1/projects/{}", path_segment(project))).read().await {
+        Ok(records) => Ok(Some(records)),
+        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 
-fn directory(args: &ProjectArgs) -> PathBuf {
-    args.project_directory.clone().or_else(|| env::current_dir().ok()).unwrap_or_else(|| PathBuf::from("/"))
+/// Returns whether a project was started with the file that is found without `--file`.
+fn was_started_here(records: &ProjectDetail, args: &ProjectArgs) -> bool {
+    let directory = args.project_directory.as_deref().unwrap_or(Path::new("."));
+    let resolve = |path: &Path| path.canonicalize().ok();
+    let found = resolve(directory).and_then(|directory| resolve(hoist_compose::find_files(&directory).first()?));
+    found.is_some() && records.summary.config_files.iter().any(|file| resolve(Path::new(file)) == found)
+}
+
+fn defines_all_services(project: &Project, records: &ProjectDetail) -> bool {
+    let mut names = records.services.iter().filter_map(|service| Some(&service.spec.compose.as_ref()?.service));
+    names.all(|name| project.services.contains_key(name) || project.disabled_services.contains_key(name))
 }
 
 /// Returns the error for an unknown service, with the closest existing name as a hint.

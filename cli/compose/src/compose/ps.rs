@@ -21,7 +21,7 @@ use super::{
 /// `hoist compose ps`.
 #[hoist_toolbox::boxed(local)]
 pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &ps.services).await?;
     let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect();
     for filter in &ps.filters {
@@ -185,7 +185,7 @@ fn published_address(port: &PortSummary) -> Option<String> {
 /// `hoist compose port`.
 #[hoist_toolbox::boxed(local)]
 pub async fn port(context: &Context, args: &ProjectArgs, port: &PortArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     let container =
         containers::find_one(context, &known.name, &port.service, Some(port.index), ContainerSelection::Running)
             .await?;
@@ -212,7 +212,7 @@ pub async fn port(context: &Context, args: &ProjectArgs, port: &PortArgs) -> Com
 /// `hoist compose top`.
 #[hoist_toolbox::boxed(local)]
 pub async fn top(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &flags.services).await?;
     for container in containers::list(context, &known.name, &flags.services, ContainerSelection::Running).await? {
         let found: ContainerTopResponse =
@@ -227,7 +227,7 @@ pub async fn top(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) ->
 /// `hoist compose images`.
 #[hoist_toolbox::boxed(local)]
 pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &flags.services).await?;
     let found = containers::list(context, &known.name, &flags.services, ContainerSelection::All).await?;
     let mut images: BTreeMap<String, ImageInspectResponse> = BTreeMap::new();
@@ -287,7 +287,7 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
 /// `hoist compose volumes`.
 #[hoist_toolbox::boxed(local)]
 pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &flags.services).await?;
     let filters = json!({ "label": [format!("{PROJECT}={}", known.name)] }).to_string();
     let found: VolumeList = context.client.get("/volumes").query("filters", filters).answer().await?;
@@ -314,7 +314,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
 /// `hoist compose wait`: prints the exit code of each container as it exits, and exits with the last code.
 #[hoist_toolbox::boxed(local)]
 pub async fn wait(context: &Context, args: &ProjectArgs, flags: &WaitArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &flags.services).await?;
     let found = containers::list(context, &known.name, &flags.services, ContainerSelection::Running).await?;
     if found.is_empty() {

@@ -18,9 +18,12 @@ use hoist_docker::dto::image::ProgressMessage;
 use tokio::sync::Semaphore;
 
 use super::{
-    args::{ProjectArgs, PullArgs, PullPolicyChoice, PushArgs},
-    follow, project,
+    args::{ParallelLimit, ProjectArgs, PullArgs, PullPolicyChoice, PushArgs},
+    build, follow, project,
 };
+
+/// The name of an image, and its platform if that is not the daemon's.
+type PlatformImage = (String, Option<String>);
 
 /// `hoist compose pull`.
 #[hoist_toolbox::boxed(local)]
@@ -30,46 +33,44 @@ pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Com
     for service in project.services.values() {
         let buildable = service.build.is_some();
         let never = matches!(service.pull_policy.as_deref(), Some("never" | "build"));
-        if never || (buildable && (pull.ignore_buildable || service.image.is_none())) {
+        if never || service.provider.is_some() || (buildable && (pull.ignore_buildable || service.image.is_none())) {
             continue;
         }
-        images.insert(project.image_of(service));
-    }
-    if pull.policy == Some(PullPolicyChoice::Missing) {
-        let mut missing = BTreeSet::new();
-        for image in images {
-            match context.client.get(format!("/images/{}/json", path_segment(&image))).done().await {
-                Ok(()) => {}
-                Err(error) if error.status() == Some(404) => {
-                    missing.insert(image);
-                }
-                Err(error) => return Err(error.into()),
-            }
+        let image = project.image_of(service);
+        if pull.policy != Some(PullPolicyChoice::Missing) || !build::is_here(context, &image).await? {
+            images.insert((image, service.platform.clone()));
         }
-        images = missing;
     }
     if args.dry_run {
-        for image in images {
+        for (image, _) in images {
             context.printer.line(format!("pull image {image}"))?;
         }
         return Ok(Exit::OK);
     }
+    let args =
+        &ProjectArgs { parallel: pull.no_parallel.then_some(ParallelLimit::ONE).or(args.parallel), ..args.clone() };
     transfer(context, args, TransferDirection::Pull, pull.quiet, images, pull.ignore_pull_failures).await
+}
+
+/// Pulls an image, and shows a failure as a warning.
+pub async fn try_pull(context: &Context, args: &ProjectArgs, image: PlatformImage, quiet: bool) -> CommandResult {
+    transfer(context, args, TransferDirection::Pull, quiet, BTreeSet::from([image]), true).await
 }
 
 /// `hoist compose push`.
 #[hoist_toolbox::boxed(local)]
 pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> CommandResult {
     let project = chosen(context, args, &push.services, push.include_deps)?;
-    let images: BTreeSet<String> = project
+    let images: BTreeSet<PlatformImage> = project
         .services
         .values()
         // The default name, PROJECT-SERVICE, names no registry.
         .filter_map(|service| service.image.as_ref().zip(service.build.as_ref()))
-        .flat_map(|(image, build)| std::iter::once(image).chain(&build.tags).cloned())
+        .flat_map(|(image, build)| std::iter::once(image).chain(&build.tags))
+        .map(|image| (image.clone(), None))
         .collect();
     if args.dry_run {
-        for image in images {
+        for (image, _) in images {
             context.printer.line(format!("push image {image}"))?;
         }
         return Ok(Exit::OK);
@@ -97,7 +98,7 @@ async fn transfer(
     args: &ProjectArgs,
     way: TransferDirection,
     quiet: bool,
-    images: BTreeSet<String>,
+    images: BTreeSet<PlatformImage>,
     go_on: bool,
 ) -> CommandResult {
     let mode = if quiet { Mode::Quiet } else { args.progress.unwrap_or_default() };
@@ -109,7 +110,7 @@ async fn transfer(
     let name = |image: &str| format!("Image {image}");
     let (to, mut from) = tokio::sync::mpsc::channel::<TransferUpdate>(64);
     let room = Arc::new(Semaphore::new(args.max_parallel().min(Semaphore::MAX_PERMITS)));
-    for image in images {
+    for (image, platform) in images {
         board.set(&image, &name(&image), working, ProgressStatus::Working, None);
         let (context_client, to) = (context.client.clone(), to.clone());
         let credentials = credentials::header_for(context, &image)?;
@@ -119,7 +120,8 @@ async fn transfer(
             let request = match way {
                 TransferDirection::Pull => {
                     let (name, tag) = split_or_latest(&image);
-                    context_client.post("/images/create").query("fromImage", name).query("tag", tag)
+                    let request = context_client.post("/images/create").query("fromImage", name).query("tag", tag);
+                    request.query_opt("platform", platform.as_deref())
                 }
                 TransferDirection::Push => {
                     let (name, tag) = split_or_latest(&image);

@@ -13,13 +13,13 @@ use super::{
     follow, project, rows,
 };
 
-fn path(context: &Context, args: &ProjectArgs, verb: &str) -> Result<String, Failure> {
-    Ok(format!("/hoist/v1/projects/{}/{verb}", path_segment(&project::resolve_project(context, args)?.name)))
+async fn path(context: &Context, args: &ProjectArgs, verb: &str) -> Result<String, Failure> {
+    Ok(format!("/hoist/v1/projects/{}/{verb}", path_segment(&project::resolve_project(context, args).await?.name)))
 }
 
 #[hoist_toolbox::boxed(local)]
 pub async fn history(context: &Context, args: &ProjectArgs, flags: &HistoryArgs) -> CommandResult {
-    let revisions: Vec<RevisionSummary> = context.client.get(path(context, args, "revisions")?).read().await?;
+    let revisions: Vec<RevisionSummary> = context.client.get(path(context, args, "revisions").await?).read().await?;
     let row = |revision: RevisionSummary| {
         ListRow::new()
             .set("Revision", serde_json::Value::from(revision.number))
@@ -42,7 +42,7 @@ pub async fn rollback(context: &Context, args: &ProjectArgs, flags: &RollbackArg
         );
     }
     let options = RollbackOptions { revision: flags.revision, wait: flags.wait };
-    let request = context.client.post(path(context, args, "rollback")?).json(&options)?;
+    let request = context.client.post(path(context, args, "rollback").await?).json(&options)?;
     follow::follow(context, args, "rollback", request).await?;
     Ok(Exit::OK)
 }

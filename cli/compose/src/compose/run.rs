@@ -1,5 +1,7 @@
 //! `hoist compose run`: a one-off command in a new container of a service.
 
+use std::path::Path;
+
 use clap::Parser;
 use hoist_args::{Cli, Command};
 use hoist_cli_base::{
@@ -15,7 +17,7 @@ use hoist_cli_engine::container::{
     create::CidFile,
     run::{RunSession, run_body},
 };
-use hoist_compose::model::{DependencySelection, Project};
+use hoist_compose::model::{self, DependencySelection, Project};
 use hoist_convert::{OneOffContainer, one_off};
 use hoist_docker::{
     ApiVersion,
@@ -48,14 +50,20 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     api_socket::apply(context, &mut project)?;
     let make = ContainerCreationArgs {
         build: flags.build,
-        quiet_build: flags.quiet_build,
+        pull: flags.pull,
+        quiet_build: flags.quiet_build || flags.quiet,
+        quiet_pull: flags.quiet_pull || flags.quiet,
         ..ContainerCreationArgs::default()
     };
-    build::build_required_images(context, args, &project, std::slice::from_ref(&flags.service), true, &make).await?;
+    build::build_required_images(context, args, &project, std::slice::from_ref(&flags.service), flags.no_deps, &make)
+        .await?;
+    let mut over = given(flags, &project)?;
+    use_project_volumes(&mut project, &flags.service, &mut over);
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
     let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
-    let mut container = overlay(flags, &project, &made)?;
+    let mut container = overlay(flags, over, &made)?;
+    terminal::check(container.tty, container.open_stdin && !flags.detach)?;
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
@@ -70,7 +78,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
             }
         }
     }
-    bring_up_dependencies(context, args, flags, &project, service.depends_on.keys().cloned().collect()).await?;
+    // Naming an optional dependency would enable its profile.
+    let needed = service.depends_on.iter().filter(|(name, how)| how.required || project.services.contains_key(*name));
+    bring_up_dependencies(context, args, flags, &project, needed.map(|(name, _)| name.clone()).collect()).await?;
     for network in &made.networks {
         ensure_network(context, network).await?;
     }
@@ -107,9 +117,24 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
     fs_err::read(path).map_err(|error| error.to_string())
 }
 
+/// Makes `--volume NAME:PATH` refer to the project's volume, if the file declares one of that name.
+fn use_project_volumes(project: &mut Project, service: &str, over: &mut ContainerSpec) {
+    let Some(service) = project.services.get_mut(service) else { return };
+    for mount in over.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {
+        let Some(volume) = mount.source.as_ref().and_then(|key| project.volumes.get(key)) else { continue };
+        // As a mount of the service, it is created with the file's settings.
+        service.volumes.retain(|own| own.target != mount.target);
+        service.volumes.push(model::Mount {
+            kind: model::MountKind::Volume,
+            source: mount.source.replace(volume.name.clone()),
+            target: mount.target.clone(),
+            ..model::Mount::default()
+        });
+    }
+}
+
 /// Returns the service's container with the command line's settings applied.
-fn overlay(flags: &RunArgs, project: &Project, made: &OneOffContainer) -> Result<ContainerSpec, Failure> {
-    let over = given(flags, project)?;
+fn overlay(flags: &RunArgs, over: ContainerSpec, made: &OneOffContainer) -> Result<ContainerSpec, Failure> {
     let mut container = made.container.clone();
     if let Some(name) = &flags.name {
         container.name.clone_from(name);
@@ -136,6 +161,8 @@ fn overlay(flags: &RunArgs, project: &Project, made: &OneOffContainer) -> Result
     container.mounts.extend(over.mounts);
     container.env.extend(over.env);
     container.labels.extend(over.labels);
+    container.security.cap_add.retain(|name| !has_capability(&flags.cap_drop, name));
+    container.security.cap_drop.retain(|name| !has_capability(&flags.cap_add, name));
     container.security.cap_add.extend(over.security.cap_add);
     container.security.cap_drop.extend(over.security.cap_drop);
     container.user = over.user.or(container.user);
@@ -144,10 +171,28 @@ fn overlay(flags: &RunArgs, project: &Project, made: &OneOffContainer) -> Result
     container.auto_remove = flags.rm;
     let terminal =
         std::io::IsTerminal::is_terminal(&std::io::stdin()) && std::io::IsTerminal::is_terminal(&std::io::stdout());
-    container.tty = !flags.no_tty && !flags.detach && (flags.tty || terminal);
-    container.open_stdin = flags.interactive && !flags.detach;
-    container.stdin_once = container.open_stdin;
+    // In the background, a shell only keeps running with the service's `tty` or `stdin_open`.
+    container.tty = !flags.no_tty && (flags.tty || if flags.detach { container.tty } else { terminal });
+    container.open_stdin = flags.interactive && (!flags.detach || container.open_stdin);
+    container.stdin_once = container.open_stdin && !flags.detach;
     Ok(container)
+}
+
+fn has_capability(list: &[String], name: &str) -> bool {
+    let plain = |name: &str| name.to_uppercase().trim_start_matches("CAP_").to_owned();
+    list.iter().any(|other| plain(other) == plain(name))
+}
+
+/// Reads a file in the format of `env_file`, and returns its variables as values for `--env`.
+fn read_env_file(path: &Path, project: &Project) -> Result<Vec<String>, Failure> {
+    let lookup = |name: &str| project.environment.get(name).cloned();
+    let entries = hoist_compose::dotenv::parse(&hoist_toolbox::text_file::read(path)?, &lookup).map_err(|error| {
+        Failure::usage(format!("invalid --env-from-file {}:{}: {error}", path.display(), error.line))
+    })?;
+    Ok(entries
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("{name}={}", value.or_else(|| lookup(&name))?)))
+        .collect())
 }
 
 /// Parses the flags exactly as `hoist run` does.
@@ -160,12 +205,13 @@ fn given(flags: &RunArgs, project: &Project) -> Result<ContainerSpec, Failure> {
     };
     add("publish", &flags.publish);
     add("volume", &flags.volume);
+    for path in &flags.env_from_file {
+        add("env", &read_env_file(path, project)?);
+    }
     add("env", &project::complete_env_flags(&flags.env, Some(project)));
     add("label", &flags.label);
     add("cap-add", &flags.cap_add);
     add("cap-drop", &flags.cap_drop);
-    let files: Vec<String> = flags.env_from_file.iter().map(|path| path.display().to_string()).collect();
-    add("env-file", &files);
     for (flag, value) in [("user", &flags.user), ("workdir", &flags.workdir), ("entrypoint", &flags.entrypoint)] {
         add(flag, value.as_slice());
     }
@@ -195,7 +241,8 @@ async fn bring_up_dependencies(
     if flags.quiet {
         args.progress = Some(Mode::Quiet);
     }
-    let options = UpOptions { services, remove_orphans: flags.remove_orphans, ..UpOptions::default() };
+    let options =
+        UpOptions { services, remove_orphans: flags.remove_orphans, pull: flags.pull.policy(), ..UpOptions::default() };
     up::apply(context, &args, "run", project, options).await?;
     for (name, dependency) in project.services.get(&flags.service).into_iter().flat_map(|service| &service.depends_on) {
         for container in

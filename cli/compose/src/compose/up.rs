@@ -78,7 +78,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
             }
         };
         if interrupted {
-            return attached::stop_interrupted(context, args, &project, up.timeout).await;
+            let options =
+                attached::stop_options(context, &project, &named_services(up), &ended.started, up.timeout).await?;
+            return attached::stop_interrupted(context, args, &project, &options).await;
         }
         ended
     };
@@ -90,6 +92,8 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
     }
     let attached = ForegroundOptions {
         services: attached_services(&project, up),
+        named: named_services(up),
+        watches: up.watch,
         began,
         started: ended.started,
         abort_on_exit: up.abort_on_container_exit,
@@ -133,7 +137,9 @@ pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) 
 pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> CommandResult {
     let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect();
     let project = project::load_for(context, args, &services)?;
+    let make = ContainerCreationArgs::default();
     let options = UpOptions {
+        to_be_built: build::build_required_images(context, args, &project, &services, scale.no_deps, &make).await?,
         services,
         no_deps: scale.no_deps,
         no_recreate: true,
@@ -288,6 +294,14 @@ pub fn check_names(project: &Project, names: &[String]) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Returns the services that `up` is limited to, with those that its flags name; empty if it is for the whole project.
+fn named_services(up: &UpArgs) -> Vec<String> {
+    if up.services.is_empty() {
+        return Vec::new();
+    }
+    up.services.iter().chain(&up.attach).chain(&up.exit_code_from).cloned().collect()
 }
 
 /// Returns the services whose output is shown.

@@ -4,22 +4,15 @@
 //! and without raising limits, and it combines changes that happen at the same time.
 
 mod archive;
+mod rules;
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use hoist_args::container::ExecArgs;
-use hoist_build::{
-    context::{EntryKind, walk},
-    dockerfile::IgnoreFile,
-};
 use hoist_cli_base::{CommandResult, Context, Exit, client::reader_body, failure::Failure};
 use hoist_cli_engine::container;
-use hoist_compose::model::{DevelopWatchRule, Hook, Project, Service, WatchAction};
-use hoist_proto::spec::UpOptions;
+use hoist_compose::model::{Hook, Project, WatchAction};
+use hoist_proto::{label, spec::UpOptions};
 
 use super::{
     args::{ContainerCreationArgs, ProjectArgs, WatchArgs},
@@ -27,31 +20,15 @@ use super::{
     containers::{self, Container, ContainerSelection},
     project, up,
 };
-use crate::build::{ContextLocation, ignore_text};
+use rules::{ActiveWatchRule, rules};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The state of each file: kind and size, modification time, and mode.
-type FileSnapshot = BTreeMap<String, (String, i64, u32)>;
-
-/// A rule with the files that it last found.
-struct ActiveWatchRule<'p> {
-    service: &'p str,
-    rule: &'p DevelopWatchRule,
-    root: PathBuf,
-    /// The file in `root` to watch, if the rule is for a single file.
-    file: Option<String>,
-    filter: WatchFilter,
-    seen: FileSnapshot,
-}
-
-/// Selects the files of a directory that a rule watches.
-#[derive(Clone)]
-struct WatchFilter {
-    ignore: IgnoreFile,
-    /// The files that the service's build ignores, and the directory's path in the build context.
-    build: Option<(IgnoreFile, String)>,
-    include: IgnoreFile,
+#[derive(Clone, Copy, Default)]
+struct RebuildOptions {
+    quiet: bool,
+    /// Whether the images that a rebuild replaces are removed.
+    prune: bool,
 }
 
 /// `hoist watch`: builds and starts the services, then watches until Ctrl-C.
@@ -66,8 +43,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &WatchArgs) -> Co
         let options = UpOptions { services: flags.services.clone(), ..UpOptions::default() };
         up::apply(context, args, "up", &project, options).await?;
     }
+    let options = RebuildOptions { quiet: flags.quiet, prune: flags.prune };
     tokio::select! {
-        failed = follow(context, args, &project, &mut rules, flags.quiet) => failed?,
+        failed = follow(context, args, &project, &mut rules, options) => failed?,
         interrupted = tokio::signal::ctrl_c() => interrupted?,
     }
     Ok(Exit::OK)
@@ -82,7 +60,7 @@ pub async fn watch_in_background(
     services: &[String],
 ) -> CommandResult {
     let mut rules = rules(project, services)?;
-    follow(context, args, project, &mut rules, false).await?;
+    follow(context, args, project, &mut rules, RebuildOptions::default()).await?;
     Ok(Exit::OK)
 }
 
@@ -91,137 +69,24 @@ pub fn check(project: &Project, services: &[String]) -> Result<(), Failure> {
     rules(project, services).map(|_| ())
 }
 
-fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<ActiveWatchRule<'p>>, Failure> {
-    let mut found = Vec::new();
-    for service in project.services.values().filter(|service| services.is_empty() || services.contains(&service.name)) {
-        for rule in service.develop.iter().flat_map(|develop| &develop.watch) {
-            let wrong =
-                |what: &str| Failure::new(format!("service {}: develop.watch of {}: {what}", service.name, rule.path));
-            let copies = matches!(rule.action, WatchAction::Sync | WatchAction::SyncRestart | WatchAction::SyncExec);
-            if copies && rule.target.is_none() {
-                return Err(wrong("a sync action needs a target"));
-            }
-            if rule.action == WatchAction::SyncExec && rule.exec.as_ref().is_none_or(|hook| hook.command.is_none()) {
-                return Err(wrong("the sync+exec action needs exec.command"));
-            }
-            if rule.action == WatchAction::Rebuild && service.build.is_none() {
-                return Err(wrong("the rebuild action needs a service with a build section"));
-            }
-            let path = project.working_dir.join(&rule.path);
-            let is_file = fs_err::metadata(&path)?.is_file();
-            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).filter(|_| is_file);
-            let root = match (&name, path.parent()) {
-                (Some(_), Some(parent)) => parent.to_owned(),
-                _ => path.clone(),
-            };
-            let (build, inside) = match &name {
-                Some(_) => (String::new(), None),
-                None => ignored_by_build(service, &root)?,
-            };
-            let ignore = match (&name, &inside) {
-                (Some(name), _) => IgnoreFile::from_patterns(["*", &format!("!{name}")]),
-                // The rule's own patterns come after the build's.
-                (None, Some(place)) if place.is_empty() => {
-                    IgnoreFile::from_patterns(patterns(&build).chain(rule.ignore.iter().map(String::as_str)))
-                }
-                (None, _) => IgnoreFile::from_patterns(rule.ignore.iter().map(String::as_str)),
-            };
-            let build = match inside.filter(|place| !place.is_empty()) {
-                Some(place) => {
-                    let ignore =
-                        IgnoreFile::from_patterns(patterns(&build)).map_err(|what| wrong(&what.to_string()))?;
-                    Some((ignore, place))
-                }
-                None => None,
-            };
-            let include = IgnoreFile::from_patterns(rule.include.iter().map(String::as_str));
-            let filter = WatchFilter {
-                ignore: ignore.map_err(|what| wrong(&what.to_string()))?,
-                build,
-                include: include.map_err(|what| wrong(&what.to_string()))?,
-            };
-            let mut rule = ActiveWatchRule {
-                service: &service.name,
-                rule,
-                root,
-                file: name,
-                filter,
-                seen: FileSnapshot::default(),
-            };
-            if !rule.rule.initial_sync {
-                rule.seen = look(&rule.root, &rule.filter)?;
-            }
-            found.push(rule);
-        }
-    }
-    if found.is_empty() {
-        return Err(Failure::new("nothing to watch: no service has a develop.watch section"));
-    }
-    Ok(found)
-}
-
-/// Returns the text of the build's ignore file, and the directory's path in the build context (`None` if it is
-/// outside).
-fn ignored_by_build(service: &Service, root: &Path) -> Result<(String, Option<String>), Failure> {
-    let Some(build) = &service.build else { return Ok((String::new(), None)) };
-    let Some(ContextLocation::Directory(context)) = build.context.as_deref().map(ContextLocation::parse) else {
-        return Ok((String::new(), None));
-    };
-    let dockerfile = build.dockerfile.as_ref().map(|file| context.join(file));
-    let text = ignore_text(&context, dockerfile.as_deref())?;
-    let place = root.strip_prefix(&context).ok().map(|place| place.to_string_lossy().into_owned());
-    Ok((text, place))
-}
-
-/// Returns the patterns in an ignore file, without comments and empty lines.
-fn patterns(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
-}
-
-fn look(root: &Path, filter: &WatchFilter) -> Result<FileSnapshot, Failure> {
-    let WatchFilter { ignore, build, include } = filter;
-    let manifest = walk(root, ignore).map_err(|error| Failure::from_error(&error))?;
-    let files = manifest.entries.into_iter().filter_map(|entry| {
-        let kind = match entry.kind {
-            EntryKind::Directory | EntryKind::Pipe => return None,
-            EntryKind::File { size, .. } => format!("file of {size}"),
-            EntryKind::Link { target } => format!("link to {target}"),
-        };
-        let in_build =
-            build.as_ref().is_none_or(|(ignore, place)| !ignore.is_ignored(&format!("{place}/{}", entry.path)));
-        let wanted = in_build && (include.is_empty() || include.is_ignored(&entry.path));
-        wanted.then_some((entry.path, (kind, entry.modified, entry.mode)))
-    });
-    Ok(files.collect())
-}
-
-/// Returns the paths that are new or changed, and those that were removed.
-fn changes(before: &FileSnapshot, now: &FileSnapshot) -> (Vec<String>, Vec<String>) {
-    let changed = now.iter().filter(|(path, what)| before.get(*path) != Some(what)).map(|(path, _)| path.clone());
-    let gone = before.keys().filter(|path| !now.contains_key(*path)).cloned();
-    (changed.collect(), gone.collect())
-}
-
 async fn follow(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
     rules: &mut [ActiveWatchRule<'_>],
-    quiet: bool,
+    options: RebuildOptions,
 ) -> Result<(), Failure> {
+    for rule in rules.iter().filter(|rule| rule.is_missing) {
+        context.printer.warn(format!("{} does not exist; it is watched once it does", rule.root.display()));
+    }
     context.printer.say(" Watching  enabled");
     loop {
         for rule in rules.iter_mut() {
-            let (root, filter) = (rule.root.clone(), rule.filter.clone());
-            let looked = tokio::task::spawn_blocking(move || look(&root, &filter)).await;
-            // The scan fails if a file is removed meanwhile; try again next time.
-            let Ok(Ok(now)) = looked else { continue };
-            let (changed, gone) = changes(&rule.seen, &now);
-            rule.seen = now;
+            let (changed, gone) = rule.scan().await?;
             if changed.is_empty() && gone.is_empty() {
                 continue;
             }
-            if let Err(failure) = act(context, args, project, rule, &changed, &gone, quiet).await {
+            if let Err(failure) = act(context, args, project, rule, &changed, &gone, options).await {
                 // Continue after an error, such as a failed build: the next change may fix it.
                 context.printer.failure(&failure);
             }
@@ -237,19 +102,15 @@ async fn act(
     rule: &ActiveWatchRule<'_>,
     changed: &[String],
     gone: &[String],
-    quiet: bool,
+    options: RebuildOptions,
 ) -> Result<(), Failure> {
-    let services = [rule.service.to_owned()];
+    let services = [rule.service.name.clone()];
     let count = changed.len() + gone.len();
     let what = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
     let action = rule.rule.action;
     if action == WatchAction::Rebuild {
-        context.printer.say(format!(" Watching  {what} of service {} changed: rebuilding", rule.service));
-        let make = ContainerCreationArgs { build: true, quiet_build: quiet, ..ContainerCreationArgs::default() };
-        build::build_required_images(context, args, project, &services, true, &make).await?;
-        let options = UpOptions { services: services.to_vec(), no_deps: true, ..UpOptions::default() };
-        up::apply(context, args, "up", project, options).await?;
-        return Ok(());
+        context.printer.say(format!(" Watching  {what} of service {} changed: rebuilding", rule.service.name));
+        return rebuild(context, args, project, &rule.service.name, options).await;
     }
     let found = containers::list(context, &project.name, &services, ContainerSelection::All).await?;
     let (running, ended): (Vec<_>, Vec<_>) = found.into_iter().partition(Container::is_running);
@@ -270,24 +131,43 @@ async fn act(
         for found in running.iter().chain(&crashed) {
             remove(context, found, rule, gone).await?;
         }
-        context.printer.say(format!(" Watching  {what} synced to service {}", rule.service));
+        context.printer.say(format!(" Watching  {what} synced to service {}", rule.service.name));
     }
     if running.is_empty() && crashed.is_empty() {
         context
             .printer
-            .warn(format!("service {0} is not running; start it with: hoist compose start {0}", rule.service));
+            .warn(format!("service {0} is not running; start it with: hoist compose start {0}", rule.service.name));
         return Ok(());
     }
     if matches!(action, WatchAction::Restart | WatchAction::SyncRestart) {
         for found in &running {
             context.client.post(format!("/containers/{}/restart", found.id)).done().await?;
         }
-        context.printer.say(format!(" Watching  service {} restarted", rule.service));
+        context.printer.say(format!(" Watching  service {} restarted", rule.service.name));
     }
     if let (WatchAction::SyncExec, Some(hook)) = (action, &rule.rule.exec) {
         for found in running.iter().chain(&crashed) {
             exec(context, found, hook, hook.command.clone().unwrap_or_default()).await?;
         }
+    }
+    Ok(())
+}
+
+async fn rebuild(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    service: &str,
+    RebuildOptions { quiet, prune }: RebuildOptions,
+) -> Result<(), Failure> {
+    let services = vec![service.to_owned()];
+    let make = ContainerCreationArgs { build: true, quiet_build: quiet, ..ContainerCreationArgs::default() };
+    build::build_required_images(context, args, project, &services, true, &make).await?;
+    up::apply(context, args, "up", project, UpOptions { services, no_deps: true, ..UpOptions::default() }).await?;
+    if prune {
+        let labels = [format!("{}={}", label::PROJECT, project.name), format!("{}={service}", label::SERVICE)];
+        let filters = serde_json::json!({ "dangling": ["true"], "label": labels });
+        context.client.post("/images/prune").query("filters", filters.to_string()).done().await?;
     }
     Ok(())
 }
@@ -329,11 +209,17 @@ async fn remove(
     rule: &ActiveWatchRule<'_>,
     gone: &[String],
 ) -> Result<(), Failure> {
-    if gone.is_empty() {
+    // A directory that is gone is removed as a whole.
+    let is_gone = |path: &&Path| path.file_name().is_some() && !rule.root.join(path).exists();
+    let paths: BTreeSet<&Path> =
+        gone.iter().filter_map(|file| Path::new(file).ancestors().take_while(is_gone).last()).collect();
+    if paths.is_empty() {
         return Ok(());
     }
-    let mut command = vec!["rm".to_owned(), "-f".to_owned(), "--".to_owned()];
-    command.extend(gone.iter().map(|path| place(rule, path)));
+    // The target of a single file must not take a directory of that name with it.
+    let flags = if rule.file.is_some() { "-f" } else { "-rf" };
+    let mut command = vec!["rm".to_owned(), flags.to_owned(), "--".to_owned()];
+    command.extend(paths.iter().map(|path| place(rule, &path.to_string_lossy())));
     exec(context, from, &Hook { user: Some("0".to_owned()), ..Hook::default() }, command).await
 }
 
@@ -362,33 +248,5 @@ async fn exec(context: &Context, to: &Container, hook: &Hook, command: Vec<Strin
     match exit {
         Exit::OK => Ok(()),
         Exit(code) => Err(Failure::new(format!("{}: {said}: exit code {code}", to.name()))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn watch_rules_match_only_their_own_files() {
-        let dir = tempfile::tempdir().unwrap();
-        for name in ["a.js", "b.css", "secret.js", "node_modules/x.js"] {
-            let path = dir.path().join(name);
-            fs_err::create_dir_all(path.parent().unwrap()).unwrap();
-            fs_err::write(path, "1").unwrap();
-        }
-        let ignore = IgnoreFile::from_patterns(["node_modules/"]).unwrap();
-        let include = IgnoreFile::from_patterns(["**/*.js"]).unwrap();
-        let build = Some((IgnoreFile::from_patterns(["src/secret.js"]).unwrap(), "src".to_owned()));
-        let filter = WatchFilter { ignore, build, include };
-        let before = look(dir.path(), &filter).unwrap();
-        assert_eq!(before.keys().collect::<Vec<_>>(), ["a.js"]);
-        fs_err::write(dir.path().join("a.js"), "22").unwrap();
-        fs_err::write(dir.path().join("c.js"), "3").unwrap();
-        let now = look(dir.path(), &filter).unwrap();
-        assert_eq!(changes(&before, &now), (vec!["a.js".into(), "c.js".into()], vec![]));
-        fs_err::remove_file(dir.path().join("c.js")).unwrap();
-        let later = look(dir.path(), &filter).unwrap();
-        assert_eq!(changes(&now, &later), (vec![], vec!["c.js".into()]));
     }
 }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use indexmap::IndexMap;
 
 use super::discover::{DiscoveredProject, is_remote, read_env, remote};
+use super::environment::IncludedVariables;
 use super::files::FileAccess;
 use super::interpolate::{self, ReferencedVariables};
 use super::merge::{merge, strip_resets};
@@ -46,6 +47,7 @@ pub(super) struct LayerLoader<'a> {
     files: &'a dyn FileAccess,
     pub report: &'a mut LoadReport,
     pub mentioned: ReferencedVariables,
+    pub included_variables: IncludedVariables,
     /// The size of all expanded texts in bytes.
     expanded: usize,
     /// Files that are being included, outermost first.
@@ -62,6 +64,7 @@ impl<'a> LayerLoader<'a> {
             files,
             report,
             mentioned: ReferencedVariables::new(),
+            included_variables: IncludedVariables::new(),
             expanded: 0,
             including: Vec::new(),
             depth: 0,
@@ -243,6 +246,12 @@ impl<'a> LayerLoader<'a> {
             paths.iter().filter_map(|(path, mark)| self.parse(&ConfigFile::Path(path.clone()), Some(*mark))).collect();
         let mut tree = self.load(documents, &inner);
         strip_resets(&mut tree);
+        for section in INCLUDED_SECTIONS {
+            for name in tree.get(section).and_then(Node::as_map).into_iter().flat_map(NodeEntries::keys) {
+                // The innermost project has added its entries first.
+                self.included_variables.entry((section, name.clone())).or_insert_with(|| Rc::clone(&inner.environment));
+            }
+        }
         self.including.truncate(outside);
         self.depth -= 1;
         Some(tree)

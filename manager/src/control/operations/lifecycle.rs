@@ -195,7 +195,12 @@ impl ControlApi {
                 let services = chosen(tx, name, &options.services, &options.inactive)?;
                 let (mut going, mut running) = (BTreeSet::new(), Vec::new());
                 for service in services {
-                    let stopped = tx.tasks_of(&service.id).all(|task| task.status.state.is_final());
+                    let never_started =
+                        |state| service.spec.lifecycle == ServiceLifecycle::Created && state <= TaskState::Ready;
+                    let stopped = tx
+                        .tasks_of(&service.id)
+                        .map(|task| task.status.state)
+                        .all(|state| state.is_final() || never_started(state));
                     if !stopped && !options.stop {
                         running.push(service.spec.compose.as_ref().map_or_else(String::new, |o| o.service.clone()));
                         continue;

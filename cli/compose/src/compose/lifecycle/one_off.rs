@@ -6,12 +6,14 @@ use hoist_cli_base::{
     failure::Failure,
     progress::{ProgressBoard, ProgressStatus},
 };
-use hoist_compose::model::Project;
 use hoist_docker::dto::{network::Network, volume::VolumeList};
 use hoist_proto::{label::PROJECT, spec::ProjectDetail};
 
 use super::send_to_each;
-use crate::compose::containers::{self, Container, ContainerSelection};
+use crate::compose::{
+    containers::{self, Container, ContainerSelection},
+    project::ResolvedProject,
+};
 
 /// Returns the request that removes a container, optionally with its anonymous volumes.
 fn removal<'a>(context: &'a Context, container: &Container, volumes: bool) -> DaemonRequest<'a> {
@@ -33,24 +35,27 @@ pub async fn remove_containers(
 }
 
 /// Removes the file's networks, and optionally its volumes, that have the project's label but no record. Returns whether
-/// there were any.
+/// there were any. Without a file, it removes all such networks and no volume.
 pub async fn remove_resources(
     context: &Context,
     board: &mut ProgressBoard,
-    project: &Project,
+    known: &ResolvedProject,
     records: Option<&ProjectDetail>,
     volumes: bool,
 ) -> Result<bool, Failure> {
-    let filters = serde_json::json!({ "label": [format!("{PROJECT}={}", project.name)] }).to_string();
+    let filters = serde_json::json!({ "label": [format!("{PROJECT}={}", known.name)] }).to_string();
     let mut found = Vec::new();
     let networks: Vec<Network> = context.client.get("/networks").query("filters", &filters).answer().await?;
     for Network { name, .. } in networks {
-        let in_file = project.networks.values().any(|one| one.name == name && !one.external);
+        let in_file = known
+            .project
+            .as_ref()
+            .is_none_or(|project| project.networks.values().any(|one| one.name == name && !one.external));
         if in_file && !records.iter().flat_map(|records| &records.networks).any(|one| one.spec.name == name) {
             found.push((format!("Network {name}"), format!("/networks/{}", path_segment(&name))));
         }
     }
-    if volumes {
+    if let Some(project) = known.project.as_ref().filter(|_| volumes) {
         let listed: VolumeList = context.client.get("/volumes").query("filters", &filters).answer().await?;
         for name in listed.volumes.into_iter().map(|volume| volume.name) {
             let in_file = project.volumes.values().any(|one| one.name == name && !one.external);

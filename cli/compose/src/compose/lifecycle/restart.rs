@@ -1,28 +1,28 @@
 //! `hoist compose restart`. The containers remain, so only the engine is involved and not the control plane.
 
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::ProgressBoard};
-use hoist_compose::model::{DependencyCondition, Project};
+use hoist_compose::model::DependencyCondition;
 use hoist_proto::label::DEPENDS_ON;
 
-use super::{condition::wait_for, print_dry_run, send_to_each};
+use super::{condition::wait_for, print_containers, send_to_each};
 use crate::compose::{
     args::{ProjectArgs, RestartArgs},
     containers::{Container, ContainerSelection},
-    project,
+    project::{self, ResolvedProject},
 };
 
 /// Restarts containers, each after those that it depends on: it may have to join their namespaces.
 #[hoist_toolbox::boxed(local)]
 pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
+    let known = project::resolve_project(context, args).await?;
     known.check_services(context, &restart.services).await?;
     let mut services = restart.services.clone();
-    if let Some(project) = known.project.as_ref().filter(|_| !services.is_empty() && !restart.no_deps) {
-        add_dependents(project, &mut services);
+    if !services.is_empty() && !restart.no_deps {
+        add_dependents(&restart_dependencies(context, &known).await?, &mut services);
     }
-    let found = known.containers(context, &services, ContainerSelection::All).await?;
+    let found = known.own_containers(context, &services, ContainerSelection::All).await?;
     if args.dry_run {
-        return print_dry_run(context, &known, &services, "restart").await;
+        return print_containers(context, &found, "restart");
     }
     let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "restart");
     let restarted = restart_in_order(context, &mut board, found, restart).await;
@@ -90,13 +90,29 @@ fn take_independent(left: &mut Vec<Container>) -> Vec<Container> {
     independent
 }
 
-/// Adds the services that depend on these with `restart: true`.
-fn add_dependents(project: &Project, services: &mut Vec<String>) {
+/// Returns pairs of a service and one that it depends on with `restart: true`.
+async fn restart_dependencies(context: &Context, known: &ResolvedProject) -> Result<Vec<(String, String)>, Failure> {
+    let mut pairs = Vec::new();
+    if let Some(project) = &known.project {
+        for (name, service) in &project.services {
+            let restarting = service.depends_on.iter().filter(|(_, how)| how.restart);
+            pairs.extend(restarting.map(|(dependency, _)| (name.clone(), dependency.clone())));
+        }
+    } else {
+        for container in known.containers(context, &[], ContainerSelection::All).await? {
+            let restarting = dependencies(&container).filter(|dependency| dependency.restart);
+            pairs.extend(restarting.map(|dependency| (container.service().to_owned(), dependency.service.to_owned())));
+        }
+    }
+    Ok(pairs)
+}
+
+/// Adds the services that depend on these, directly or not.
+fn add_dependents(pairs: &[(String, String)], services: &mut Vec<String>) {
     let mut next = 0;
     while next < services.len() {
-        for (name, service) in &project.services {
-            let restarts = service.depends_on.get(&services[next]).is_some_and(|how| how.restart);
-            if restarts && !services.contains(name) {
+        for (name, dependency) in pairs {
+            if *dependency == services[next] && !services.contains(name) {
                 services.push(name.clone());
             }
         }
