@@ -29,7 +29,9 @@ use hoist_proto::{
 use hoist_toolbox::json::digest;
 use serde_json::Value;
 
-pub use local_files::{local_file_sources, own_paths, project_inputs, read_files, read_secret_file};
+pub use local_files::{
+    apply_local_defaults, local_file_sources, own_paths, project_inputs, read_files, read_secret_file,
+};
 pub use one_off::{OneOffContainer, one_off};
 
 /// The records that a project describes, not yet compared with the existing ones.

@@ -1,14 +1,32 @@
 //! Reads what a project needs from the machine that has its compose file.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, io, os::unix::fs::MetadataExt, path::Path};
 
-use hoist_compose::model::{MountKind, Project};
+use hoist_compose::model::{FileMode, MountKind, Project};
 use hoist_proto::spec::{ClientFile, ProjectInputs};
 
 use crate::{ConversionInputs, needed_files};
 
 /// Maximum size of a secret or config, in bytes.
 const MAX_SECRET_BYTES: u64 = 1 << 20;
+
+/// Completes the services with `DOCKER_DEFAULT_PLATFORM`, and keeps the files of their secrets and configs executable.
+pub fn apply_local_defaults(project: &mut Project) {
+    let platform = project.environment.get("DOCKER_DEFAULT_PLATFORM").filter(|value| !value.is_empty());
+    for service in project.services.values_mut() {
+        service.platform = service.platform.take().or_else(|| platform.cloned());
+        for mount in &mut service.secrets {
+            mount.mode = mount.mode.or_else(|| executable_mode(project.secrets.get(&mount.source)?.file.as_ref()?));
+        }
+        for mount in &mut service.configs {
+            mount.mode = mount.mode.or_else(|| executable_mode(project.configs.get(&mount.source)?.file.as_ref()?));
+        }
+    }
+}
+
+fn executable_mode(path: &str) -> Option<FileMode> {
+    (Path::new(path).metadata().ok()?.mode() & 0o111 != 0).then_some(FileMode(0o555))
+}
 
 /// Reads the files whose bytes a project needs, for `UpRequest::files`.
 #[hoist_toolbox::boxed]

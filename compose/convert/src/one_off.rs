@@ -19,6 +19,8 @@ pub struct OneOffContainer {
     pub networks: Vec<NetworkSpec>,
     /// The project's own named volumes that the container mounts.
     pub volumes: Vec<VolumeSpec>,
+    /// The names of its external volumes, which must exist.
+    pub external_volumes: Vec<String>,
 }
 
 /// Converts one service. `slug` distinguishes this container from others, and becomes part of its name. `read` returns
@@ -67,6 +69,7 @@ pub fn one_off(
     container.labels.insert(label::ONE_OFF.into(), "True".into());
     container.labels.insert("com.docker.compose.slug".into(), slug.to_owned());
     container.labels.insert(label::NUMBER.into(), "1".into());
+    let (external, own): (Vec<_>, Vec<_>) = desired.volumes.into_iter().partition(|volume| volume.external);
     Ok(OneOffContainer {
         container,
         networks: desired
@@ -75,7 +78,8 @@ pub fn one_off(
             .filter(|network| !network.external)
             .map(|network| network.spec)
             .collect(),
-        volumes: desired.volumes.into_iter().filter(|volume| !volume.external).map(|volume| volume.spec).collect(),
+        volumes: own.into_iter().map(|volume| volume.spec).collect(),
+        external_volumes: external.into_iter().map(|volume| volume.spec.name).collect(),
     })
 }
 

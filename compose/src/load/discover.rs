@@ -160,35 +160,34 @@ fn surroundings(
     files: &dyn FileAccess,
     report: &mut LoadReport,
 ) -> IndexMap<String, String> {
-    let mut environment: IndexMap<String, String> = options.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     let disabled = options.env.get("COMPOSE_DISABLE_ENV_FILE").is_some_and(|v| matches!(v.as_str(), "1" | "true"));
-    let named = env_files(options);
-    if !named.is_empty() {
-        for path in named {
-            read_env(&path, files, &mut environment, report);
-        }
-    } else if !disabled {
-        let path = directory.join(".env");
-        if files.is_file(&path) {
-            read_env(&path, files, &mut environment, report);
-        }
+    let mut paths = env_files(options);
+    if paths.is_empty() && !disabled {
+        paths.extend(Some(directory.join(".env")).filter(|path| files.is_file(path)));
     }
-    environment.extend(options.env.iter().map(|(k, v)| (k.clone(), v.clone())));
-    environment
+    read_env(&paths, files, options.env.clone().into_iter().collect(), report)
 }
 
-/// Adds the variables from a file. Later files override earlier ones.
+/// Adds the variables of files to an environment, which takes precedence. Later files override earlier ones.
 pub(super) fn read_env(
-    path: &Path,
+    paths: &[PathBuf],
     files: &dyn FileAccess,
-    environment: &mut IndexMap<String, String>,
+    mut environment: IndexMap<String, String>,
     report: &mut LoadReport,
-) {
-    let text = match files.read(path) {
-        Ok(text) => text,
-        Err(error) => return report.plain_error(format!("cannot read the environment file: {error}")),
-    };
-    let lookup = |name: &str| environment.get(name).cloned();
-    let entries = dotenv::load(path.to_owned(), &text, &lookup, report);
-    environment.extend(entries.into_iter().filter_map(|(name, value)| Some((name, value?))));
+) -> IndexMap<String, String> {
+    let mut read = dotenv::EnvEntries::new();
+    for path in paths {
+        match files.read(path) {
+            Ok(text) => {
+                let lookup = |name: &str| environment.get(name).cloned();
+                let entries = dotenv::load_after(read.clone(), path.clone(), &text, &lookup, report);
+                read.extend(entries.into_iter().filter(|(_, value)| value.is_some()));
+            }
+            Err(error) => report.plain_error(format!("cannot read the environment file: {error}")),
+        }
+    }
+    for (name, value) in read.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+        environment.entry(name).or_insert(value);
+    }
+    environment
 }

@@ -24,7 +24,7 @@ pub type EnvEntries = IndexMap<String, Option<String>>;
 
 /// Parses a file. Values may use variables from the file's earlier lines and from `lookup`, which takes precedence.
 pub fn parse(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<EnvEntries, EnvFileError> {
-    parse_with_warnings(text, lookup, &mut Vec::new())
+    parse_with_warnings(EnvEntries::new(), text, lookup, &mut Vec::new())
 }
 
 /// Parses the file at `path`, and reports its errors and warnings. A file with an error has no entries.
@@ -34,8 +34,19 @@ pub(super) fn load(
     lookup: &dyn Fn(&str) -> Option<String>,
     report: &mut LoadReport,
 ) -> EnvEntries {
+    load_after(EnvEntries::new(), path, text, lookup, report)
+}
+
+/// Like [`load`], but as if the file began with the entries of earlier files.
+pub(super) fn load_after(
+    earlier: EnvEntries,
+    path: PathBuf,
+    text: &str,
+    lookup: &dyn Fn(&str) -> Option<String>,
+    report: &mut LoadReport,
+) -> EnvEntries {
     let mut warnings = Vec::new();
-    let parsed = parse_with_warnings(text, lookup, &mut warnings);
+    let parsed = parse_with_warnings(earlier, text, lookup, &mut warnings);
     for warning in warnings {
         let file = report.file(path.clone());
         report.warn(Some(SourceMark { file, line: warning.line, column: warning.column }), warning.message);
@@ -60,11 +71,11 @@ pub(super) fn entries_or_report(
 const MAX_WARNINGS: usize = 20;
 
 fn parse_with_warnings(
+    mut entries: EnvEntries,
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
     warnings: &mut Vec<EnvFileError>,
 ) -> Result<EnvEntries, EnvFileError> {
-    let mut entries = EnvEntries::new();
     let mut reader = EnvFileReader { text: text.strip_prefix('\u{feff}').unwrap_or(text), at: 0 };
     while reader.next_statement() {
         let start = reader.at;

@@ -104,7 +104,7 @@ impl EnvironmentResolver<'_> {
         let files = service.shift_remove("env_file");
         let mut variables = NodeEntries::new();
         for entry in files.as_ref().and_then(Node::as_seq).unwrap_or_default() {
-            for (key, value) in self.env_file(name, entry, &variables) {
+            for (key, value) in self.env_file(name, entry, service.get("environment"), &variables) {
                 let value = match value.or_else(|| self.environment.get(&key).cloned()) {
                     Some(text) => Value::String(text),
                     None => continue,
@@ -127,7 +127,7 @@ impl EnvironmentResolver<'_> {
         service.insert("environment".to_owned(), own);
     }
 
-    fn env_file(&mut self, service: &str, entry: &Node, before: &NodeEntries) -> EnvEntries {
+    fn env_file(&mut self, service: &str, entry: &Node, own: Option<&Node>, before: &NodeEntries) -> EnvEntries {
         let Some(path) = entry.get("path").and_then(Node::as_str) else { return EnvEntries::new() };
         let mark = entry.get("path").map_or(entry.mark, |node| node.mark);
         let path = self.directory.join(path);
@@ -143,9 +143,10 @@ impl EnvironmentResolver<'_> {
             }
         };
         let environment = self.environment;
-        let lookup = |name: &str| environment.get(name).cloned().or_else(|| before.get(name).and_then(Node::text));
+        let lookup = |name: &str| environment.get(name).cloned().or_else(|| own?.get(name)?.text());
+        let before = before.iter().map(|(name, value)| (name.clone(), value.text())).collect();
         match entry.get("format").and_then(Node::as_str) {
-            None => dotenv::load(path, &text, &lookup, self.report),
+            None => dotenv::load_after(before, path, &text, &lookup, self.report),
             Some("raw") => dotenv::entries_or_report(path, dotenv::parse_raw(&text), self.report),
             Some(other) => {
                 let mark = entry.get("format").map_or(mark, |node| node.mark);

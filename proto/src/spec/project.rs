@@ -120,6 +120,9 @@ pub struct DownOptions {
     /// The keys of the volumes that `volumes` removes; `None` if there was no file, and then it removes all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes_in_use: Option<Vec<String>>,
+    /// The names that the file gives these volumes, without the external ones. Other volumes of the same keys are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_names: Option<Vec<String>>,
     pub images: Option<ImageRemoval>,
     /// The images that `images` selects according to the file. They are removed even if their services do not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -371,3 +371,36 @@ fn publish_filter_matches_the_port_of_the_host() {
     let count = |filter| host.hoist(&["ps", "-qf", filter]).ok().lines().count();
     assert_eq!(["publish=8080", "publish=80", "publish=81", "expose=8080"].map(count), [1, 1, 0, 0]);
 }
+
+#[test]
+fn run_refuses_a_missing_external_volume() {
+    let host = project("services: {db: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}");
+    assert!(host.hoist(&["compose", "run", "--rm", "db", "true"]).fails(1).contains("declared as external"));
+    assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "");
+}
+
+#[test]
+fn env_files_expand_the_value_that_takes_precedence() {
+    let host = project(
+        "services: {app: {IDLE, hostname: $BOTH}, files: {IDLE, env_file: [1.env, 2.env], environment: [B=own]}}",
+    );
+    host.write("1.env", "A=1\nB=1\n");
+    host.write("2.env", "A=2\nBOTH=$A-$B\n");
+    let args = ["compose", "--env-file", "1.env", "--env-file", "2.env", "config", "app"];
+    assert!(support::run(host.command(HOIST).env("B", "shell").args(args)).ok().contains("2-shell"));
+    assert_eq!(config(&host)["services"]["files"]["environment"]["BOTH"], "2-own");
+}
+
+#[test]
+fn executable_config_runs_and_logs_skip_a_service_that_keeps_none() {
+    let host = project(
+        "services: {blind: {image: busybox, logging: {driver: none}}, app: {image: busybox, command: /script, configs: [script]}}
+configs: {script: {file: script}}",
+    );
+    host.write("script", "#!/bin/sh\necho ran\n");
+    host.other("chmod", &["+x", "script"]).ok();
+    host.hoist(&["up"]).ok();
+    for flag in ["--no-color", "--follow"] {
+        assert_eq!(host.hoist(&["compose", "logs", "--no-log-prefix", flag]).ok(), "ran\n");
+    }
+}

@@ -26,12 +26,10 @@ fn named_project_ignores_the_file_of_another_one() {
 }
 
 #[test]
-fn named_project_still_needs_its_own_file_to_be_valid() {
+fn named_project_uses_its_own_file() {
     let host = project("services: {web: {IDLE}, tool: {IDLE, profiles: [tools]}}");
     host.hoist(&["up", "-d", "--profile", "tools"]).ok();
     host.hoist(&["down", "-p", "p"]).ok();
-    host.write("compose.yaml", "services: [");
-    assert!(host.hoist(&["down", "-p", "p"]).fails(1).contains("compose.yaml"));
     assert_eq!(states(&host), ["tool running"]);
 }
 
@@ -106,4 +104,47 @@ fn exec_enters_a_one_off_container_if_the_service_has_no_other() {
     host.hoist(&["compose", "exec", "--index", "1", "app", "true"]).fails(1);
     host.hoist(&["up", "-d"]).ok();
     assert_eq!(kind(), "service\n");
+}
+
+#[test]
+fn stop_reaches_a_container_that_was_restarted_while_stopped() {
+    let host = project("services: {web: {IDLE}}");
+    host.hoist(&["up", "-d"]).ok();
+    for (command, state) in [("stop", "web exited"), ("restart", "web running"), ("stop", "web exited")] {
+        host.hoist(&["compose", command]).ok();
+        assert_eq!(states(&host), [state]);
+    }
+}
+
+#[test]
+fn renamed_service_takes_over_its_port_or_container_name() {
+    for setting in ["ports: ['8080:80']", "container_name: fixed"] {
+        let file =
+            format!("services: {{old: {{image: busybox, command: sleep 1000, stop_grace_period: 1s, {setting}}}}}");
+        let host = project(&file);
+        host.hoist(&["up", "-d"]).ok();
+        host.write("compose.yaml", &format!("name: p\n{}", file.replace("old", "new")));
+        assert!(host.hoist(&["up", "-d"]).fails(1).contains(r#"by service "old""#));
+        host.hoist(&["up", "-d", "--remove-orphans"]).ok();
+        assert_eq!(states(&host), ["new running"]);
+        host.hoist(&["compose", "rollback"]).ok();
+        assert_eq!(states(&host), ["old running"]);
+    }
+}
+
+#[test]
+fn down_keeps_a_volume_that_the_file_has_renamed_or_made_external() {
+    let host = project(
+        "services: {db: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {name: '$NAME', external: '${EXTERNAL:-false}'}}",
+    );
+    let compose = |variables: &str, args: &[&str]| {
+        host.write(".env", variables);
+        host.hoist(args).ok();
+        host.hoist(&["volume", "ls", "-q"]).ok()
+    };
+    compose("NAME=production", &["up", "-d"]);
+    compose("NAME=scratch", &["up", "-d"]);
+    assert_eq!(compose("NAME=scratch", &["down", "-v"]), "production\n");
+    assert_eq!(compose("NAME=production\nEXTERNAL=true", &["down", "-v"]), "production\n");
+    assert_eq!(compose("NAME=production", &["down", "-v"]), "");
 }

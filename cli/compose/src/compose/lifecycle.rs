@@ -40,6 +40,7 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
         known: known.project.as_ref().map(all_services),
         inactive: known.inactive(),
         volumes_in_use: known.project.as_ref().map(|project| project.volumes.keys().cloned().collect()),
+        volume_names: known.project.as_ref().map(own_volume_names),
         images: down.rmi.map(|which| match which {
             RmiChoice::All => ImageRemoval::All,
             RmiChoice::Local => ImageRemoval::Local,
@@ -147,8 +148,30 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Com
         let options =
             StopOptions { services, inactive: known.inactive(), timeout: stop.timeout.map(Duration::from_secs) };
         change(context, args, &known.name, "stop", &options).await?;
+        stop_remaining(context, args, &known, stop).await?;
     }
     end_providers(context, args, &known, &stop.services, ProviderCommand::Stop).await
+}
+
+/// Stops containers that `restart` or `hoist start` has started while the control plane held their service stopped.
+async fn stop_remaining(
+    context: &Context,
+    args: &ProjectArgs,
+    known: &ResolvedProject,
+    stop: &StopArgs,
+) -> CommandResult {
+    let found = known.containers(context, &stop.services, ContainerSelection::Running).await?;
+    if found.is_empty() {
+        return Ok(Exit::OK);
+    }
+    let timeout = stop.timeout.map(|seconds| seconds.to_string());
+    for_each_container(context, args, "stop", &found, ("Stopping", "Stopped"), |container| {
+        context
+            .client
+            .post(format!("/containers/{}/stop", path_segment(&container.id)))
+            .query_opt("t", timeout.as_deref())
+    })
+    .await
 }
 
 /// `hoist compose start`.
@@ -355,6 +378,10 @@ pub async fn change(
         stop.explain_project(context, project).await;
     }
     Ok(Exit::OK)
+}
+
+fn own_volume_names(project: &Project) -> Vec<String> {
+    project.volumes.values().filter(|volume| !volume.external).map(|volume| volume.name.clone()).collect()
 }
 
 fn all_services(project: &Project) -> Vec<String> {

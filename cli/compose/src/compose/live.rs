@@ -188,7 +188,7 @@ impl<'a> ProjectFollower<'a> {
                 let name = source.container.log_name(self.project);
                 self.sources.insert(id, source);
                 match failure.filter(|failure| !failure.is_not_found()) {
-                    Some(failure) if self.choice.strict => return Err(failure),
+                    Some(failure) if self.choice.strict && !output::keeps_no_logs(&failure) => return Err(failure),
                     Some(failure) => {
                         self.context.printer.warn(format!("cannot show the output of {name}: {}", failure.message));
                     }

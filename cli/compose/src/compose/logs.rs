@@ -56,6 +56,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> Comm
                     let source = view.source(&name);
                     view.line(source, &line)?;
                 }
+                OutputEvent::End { failure: Some(failure), .. } if output::keeps_no_logs(&failure) => {
+                    context.printer.warn(format!("{}: {}", container.name(), failure.message));
+                }
                 OutputEvent::End { failure: Some(failure), .. } => return Err(failure),
                 OutputEvent::End { failure: None, .. } => {}
             }

@@ -148,3 +148,8 @@ pub async fn last_log_lines(client: &Client, id: &str, count: usize) -> Vec<Stri
     let read = async move { pump(client, id, "", span, &to).await };
     tokio::join!(collect, read).0
 }
+
+/// Returns whether reading failed because of the container's logging driver, which says nothing about the others.
+pub fn keeps_no_logs(failure: &Failure) -> bool {
+    failure.message.contains("keeps no logs")
+}

@@ -7,7 +7,10 @@ use hoist_compose::{
     ConfigFile, LoadOptions, ServiceErrorPolicy, load,
     model::{Project, hoist_keys},
 };
-use hoist_proto::spec::ProjectDetail;
+use hoist_proto::{
+    label::PRE_START_OF,
+    spec::{ProjectDetail, ServiceSpec},
+};
 use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
@@ -47,7 +50,7 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
         ));
     }
     fill_proxies(&mut project, &context.proxies);
-    fill_platform(&mut project);
+    hoist_convert::apply_local_defaults(&mut project);
     as_me::apply(context, &mut project, &CallerEnvironment::from_process())?;
     Ok(if args.all_resources { project } else { project.without_unused_resources() })
 }
@@ -65,15 +68,6 @@ fn fill_proxies(project: &mut Project, proxies: &[(String, String)]) {
             for (name, value) in proxies {
                 given.entry(name.clone()).or_insert_with(|| Some(value.clone()));
             }
-        }
-    }
-}
-
-/// Applies `DOCKER_DEFAULT_PLATFORM` to the services that set no platform.
-fn fill_platform(project: &mut Project) {
-    if let Some(platform) = project.environment.get("DOCKER_DEFAULT_PLATFORM").filter(|value| !value.is_empty()) {
-        for service in project.services.values_mut() {
-            service.platform.get_or_insert_with(|| platform.clone());
         }
     }
 }
@@ -226,18 +220,19 @@ pub async fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<Re
     let variable = |name: &str| options.env.get(name).filter(|value| !value.is_empty()).cloned();
     let names_files = !args.files.is_empty() || variable("COMPOSE_FILE").is_some();
     let name = args.project_name.clone().or_else(|| variable("COMPOSE_PROJECT_NAME")).filter(|_| !names_files);
+    let directory = args.project_directory.clone().unwrap_or_else(|| options.current_directory.clone());
     let loaded = load_as(context, args, options);
     let Some(name) = name else {
         return loaded.map(|project| ResolvedProject { name: project.name.clone(), project: Some(project) });
     };
+    if let Err(failure) = &loaded
+        && !hoist_compose::find_files(&directory).is_empty()
+    {
+        context.printer.warn(format!("continuing without the compose file: {}", failure.message));
+    }
     // A file that happens to be in or above the current directory may be another project's.
     let records = records(context, &name).await?;
-    let belongs_here = records.as_ref().is_some_and(|records| was_started_here(records, args));
-    let project = match loaded {
-        // Without its file, `down --volumes` could not spare the services of inactive profiles.
-        loaded if belongs_here => Some(loaded?),
-        loaded => loaded.ok().filter(|project| records.is_none_or(|records| defines_all_services(project, &records))),
-    };
+    let project = loaded.ok().filter(|project| records.is_none_or(|records| is_file_of(project, &records)));
     Ok(ResolvedProject { name, project })
 }
 
@@ -250,17 +245,14 @@ pub async fn records(context: &Context, project: &str) -> Result<Option<ProjectD
     }
 }
 
-/// Returns whether a project was started with the file that is found without `--file`.
-fn was_started_here(records: &ProjectDetail, args: &ProjectArgs) -> bool {
-    let directory = args.project_directory.as_deref().unwrap_or(Path::new("."));
-    let resolve = |path: &Path| path.canonicalize().ok();
-    let found = resolve(directory).and_then(|directory| resolve(hoist_compose::find_files(&directory).first()?));
-    found.is_some() && records.summary.config_files.iter().any(|file| resolve(Path::new(file)) == found)
-}
-
-fn defines_all_services(project: &Project, records: &ProjectDetail) -> bool {
-    let mut names = records.services.iter().filter_map(|service| Some(&service.spec.compose.as_ref()?.service));
-    names.all(|name| project.services.contains_key(name) || project.disabled_services.contains_key(name))
+/// Returns whether the loaded files are in a running project's directory, or define all of its services.
+fn is_file_of(project: &Project, records: &ProjectDetail) -> bool {
+    let mut specs = records.services.iter().map(|service| &service.spec);
+    let is_defined = |spec: &ServiceSpec| {
+        let name = spec.task.container.labels.get(PRE_START_OF).or(spec.compose.as_ref().map(|origin| &origin.service));
+        name.is_none_or(|name| project.services.contains_key(name) || project.disabled_services.contains_key(name))
+    };
+    project.working_dir == Path::new(&records.summary.working_dir) || specs.all(is_defined)
 }
 
 /// Returns the error for an unknown service, with the closest existing name as a hint.

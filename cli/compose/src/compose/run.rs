@@ -84,12 +84,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     for network in &made.networks {
         ensure_network(context, network).await?;
     }
-    for volume in &made.volumes {
-        let body = json!({
-            "Name": volume.name, "Driver": volume.driver, "DriverOpts": volume.driver_options, "Labels": volume.labels,
-        });
-        context.client.post("/volumes/create").json(&body)?.done().await?;
-    }
+    ensure_volumes(context, &made).await?;
     let auth = credentials::header_for(context, &container.image)?;
     let (tty, stdin, image) = (container.tty, container.open_stdin, container.image.clone());
     let body = RunRequest {
@@ -253,6 +248,26 @@ async fn bring_up_dependencies(
                 other => other?,
             }
         }
+    }
+    Ok(())
+}
+
+/// Creates the project's volumes, and checks the external ones, which the engine would create empty.
+async fn ensure_volumes(context: &Context, made: &OneOffContainer) -> Result<(), Failure> {
+    for name in &made.external_volumes {
+        match context.client.get(format!("/volumes/{}", path_segment(name))).done().await {
+            Err(error) if error.status() == Some(404) => {
+                return Err(Failure::new(format!("volume {name} is declared as external, but does not exist"))
+                    .hint(format!("create it with: hoist volume create {name}")));
+            }
+            other => other?,
+        }
+    }
+    for volume in &made.volumes {
+        let body = json!({
+            "Name": volume.name, "Driver": volume.driver, "DriverOpts": volume.driver_options, "Labels": volume.labels,
+        });
+        context.client.post("/volumes/create").json(&body)?.done().await?;
     }
     Ok(())
 }

@@ -265,23 +265,22 @@ impl<'a> LayerLoader<'a> {
         directory: &Path,
         surroundings: &FileContext,
     ) -> IndexMap<String, String> {
-        let mut environment = (*surroundings.environment).clone();
+        let mut paths = Vec::new();
         if env_files.is_empty() {
             let path = directory.join(".env");
             if self.files.is_file(&path) {
-                read_env(&path, self.files, &mut environment, self.report);
+                paths.push(path);
             }
         }
         for (path, mark) in env_files {
             let path = clean(&surroundings.directory.join(path));
             if self.files.is_file(&path) {
-                read_env(&path, self.files, &mut environment, self.report);
+                paths.push(path);
             } else {
                 self.report.error(*mark, format!("include: environment file {} does not exist", path.display()));
             }
         }
-        environment.extend(surroundings.environment.iter().map(|(k, v)| (k.clone(), v.clone())));
-        environment
+        read_env(&paths, self.files, (*surroundings.environment).clone(), self.report)
     }
 
     /// Copies an included project's resources. They are not merged: a name that exists twice with different contents is

@@ -183,12 +183,11 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         tx.modify::<ClusterNetwork>(&network.id, |network| network.removing = true)?;
     }
     let staying_volume = |id| staying.iter().any(|service| service.spec.task.volumes.contains(id));
-    let is_in_use = |key: Option<&String>| {
-        options.volumes_in_use.as_ref().is_none_or(|keys| key.is_some_and(|key| keys.contains(key)))
+    let is_in_use = |volume: &ClusterVolume| {
+        options.volumes_in_use.as_ref().is_none_or(|keys| volume.key.as_ref().is_some_and(|key| keys.contains(key)))
+            && options.volume_names.as_ref().is_none_or(|names| volume.external || names.contains(&volume.spec.name))
     };
-    for volume in
-        volumes.iter().filter(|volume| options.volumes && !staying_volume(&volume.id) && is_in_use(volume.key.as_ref()))
-    {
+    for volume in volumes.iter().filter(|volume| options.volumes && !staying_volume(&volume.id) && is_in_use(volume)) {
         let is_down = |node: &&NodeId| tx.nodes().get(node).is_some_and(|node| node.status.state == NodeState::Down);
         if let Some(node) = volume.nodes.iter().find(is_down) {
             going.unfinished.push(format!(

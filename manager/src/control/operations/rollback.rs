@@ -50,6 +50,9 @@ impl ControlApi {
             let located = self.locate_images(&mut spec.task).await;
             located.map_err(|why| refused(format!("service {service}: {why}")))?;
         }
+        let preview = self.inner.store.view(|tables| plan_rollback(tables, project, &services));
+        let preview = preview.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
+        self.remove_displaced(&preview, events).await?;
         let mut watcher = self.watcher(events);
         let written = self.inner.store.update(|tx| {
             let mut planned = plan_rollback(tx, project, &services)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Plan, ProjectEvent, TaskImage, UpOptions, UpRequest},
+    spec::{Plan, ProjectEvent, Service, TaskImage, UpOptions, UpRequest},
 };
 use tokio::sync::mpsc;
 
@@ -38,6 +38,9 @@ impl ControlApi {
     ) -> Result<(), OperationFailure> {
         let mut prepared = self.prepare(name, request).await?;
         self.fetch(&mut prepared, events).await?;
+        if prepared.options.remove_orphans {
+            self.remove_displaced(&self.preview(&prepared)?, events).await?;
+        }
         let mut watcher = self.watcher(events);
         let here = |id: &String| TaskImage { id: id.clone(), node: self.inner.node.clone() };
         let images = prepared.known.images.iter().map(|(name, id)| (name.clone(), here(id))).collect();
@@ -61,6 +64,30 @@ impl ControlApi {
             })
             .await?;
         self.follow_plan(watcher, planned, &prepared.options, events).await
+    }
+
+    /// Removes the services that must be gone before the rest of a plan can start.
+    pub(super) async fn remove_displaced(
+        &self,
+        planned: &PreparedPlan,
+        events: &mpsc::Sender<ProjectEvent>,
+    ) -> Result<(), OperationFailure> {
+        let displaced = planned.displaced();
+        if displaced.is_empty() {
+            return Ok(());
+        }
+        let ids: BTreeSet<ServiceId> = displaced.iter().map(|service| service.id.clone()).collect();
+        let mut watcher = self.watcher(events);
+        let marked = self.inner.store.update(|tx| {
+            revisions::begin(tx, &planned.plan.project)?;
+            for removed in &displaced {
+                tx.modify::<Service>(&removed.id, |service| service.spec = removed.spec.clone())?;
+            }
+            watcher.record_baseline(tx, ids.iter().cloned());
+            Ok::<_, ControlError>(())
+        });
+        marked.await?;
+        watcher.watch_until(|tables, _| all_gone(tables, &ids)).await
     }
 
     /// Reports the progress of a plan that has been written.

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use hoist_proto::spec::{PortSpec, Protocol, Service, ServiceLifecycle, ServiceSpec};
 
-use super::ProjectPlanner;
+use super::{PreparedPlan, ProjectPlanner};
 use crate::control::ControlError;
 
 /// Services by container name and host port, so that each is compared only with those that may conflict.
@@ -46,7 +46,11 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     let (desired, no_start) = (planner.desired, planner.options.no_start);
     // Within the project the file's definition counts, not the stored one that it replaces.
     let replaced: HashSet<&str> = desired.services.iter().map(|service| service.spec.name.as_str()).collect();
-    let others = planner.tables.services().iter().map(|service| &service.spec);
+    let is_removed_orphan = |spec: &ServiceSpec| {
+        let origin = spec.compose.as_ref().filter(|origin| origin.project == desired.project);
+        planner.options.remove_orphans && origin.is_some_and(|origin| !desired.known.contains(&origin.service))
+    };
+    let others = planner.tables.services().iter().map(|service| &service.spec).filter(|spec| !is_removed_orphan(spec));
     let others = NameAndPortIndex::of(
         others.filter(|spec| spec.lifecycle != ServiceLifecycle::Removed && !replaced.contains(spec.name.as_str())),
     );
@@ -70,6 +74,17 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
         problems.push(format!("service {:?} is being removed; try again once it is gone", removed.spec.name));
     }
     if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
+}
+
+impl PreparedPlan {
+    /// Returns the removed services whose container name or host port another one takes over, as after a renaming.
+    pub(crate) fn displaced(&self) -> Vec<&Service> {
+        let (mut leaving, staying): (Vec<_>, Vec<_>) =
+            self.writes.services.iter().partition(|service| service.spec.lifecycle == ServiceLifecycle::Removed);
+        let staying = NameAndPortIndex::of(staying.into_iter().map(|service| &service.spec));
+        leaving.retain(|service| !staying.rivals(&service.spec).is_empty());
+        leaving
+    }
 }
 
 fn removed_service<'a>(planner: &'a ProjectPlanner<'_>) -> Option<&'a Service> {
