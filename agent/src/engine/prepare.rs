@@ -15,9 +15,7 @@ use hoist_proto::{
 use hoist_toolbox::chain;
 
 use super::{
-    EngineMachine,
-    container::anonymous,
-    devices,
+    EngineMachine, devices,
     labels::{self, SPEC_HASH_LABEL},
     pull::PullProgressReporter,
     resources::has_ipv6,
@@ -44,14 +42,10 @@ impl EngineMachine {
             self.inner.resources.ensure_volume(&volume).await?;
         }
         order.check()?;
-        let mut left = self.take_anonymous_volumes(task);
-        match self.present(task).await? {
-            ExistingContainer::Ours(id) => {
-                self.restore_secrets_of(&id, task)?;
-                return Ok(self.watch(id));
-            }
-            ExistingContainer::Replaced(volumes) => left.extend(volumes),
-            ExistingContainer::Nothing => {}
+        if let Some(id) = self.present(task).await? {
+            self.forget_anonymous_volumes(task);
+            self.restore_secrets_of(&id, task)?;
+            return Ok(self.watch(id));
         }
         let id = self.fetch(order).await?;
         self.fetch_mounted_images(task).await?;
@@ -81,8 +75,10 @@ impl EngineMachine {
         {
             spec.probes.get_or_insert_default().startup.get_or_insert_with(|| Probe::until_listening(port));
         }
-        if !task.spec.renew_anon_volumes {
-            take_over(&mut spec, left);
+        let left = self.saved_anonymous_volumes(task);
+        if !task.spec.renew_anon_volumes && !left.is_empty() {
+            let image = self.inner.engine.images().get(&spec.image).await.map_err(|error| chain(&error))?;
+            take_over(&mut spec, &image.config.config.volumes, left);
         }
         // In projects and jobs, users may write braces that are not Hoist templates.
         let strictly = task.project.is_none() && !spec.labels.contains_key(label::JOB);
@@ -92,6 +88,7 @@ impl EngineMachine {
         say_where_it_runs(&mut spec, task);
         match self.inner.engine.create(spec).await {
             Ok(created) => {
+                self.forget_anonymous_volumes(task);
                 for warning in created.warnings {
                     tracing::warn!(task = %task.id, "{warning}");
                 }
@@ -108,34 +105,33 @@ impl EngineMachine {
         }
     }
 
-    /// Looks for a container that already has the name. Removes an outdated one of the same service or project.
-    async fn present(&self, task: &Task) -> Result<ExistingContainer, String> {
+    /// Returns the task's container if it exists. Removes an outdated one of the same service or project.
+    async fn present(&self, task: &Task) -> Result<Option<String>, String> {
         let engine = &self.inner.engine;
         let name = &task.name;
         let found = match engine.inspect(name).await {
             Ok(found) if found.name == *name => found,
-            Ok(_) => return Ok(ExistingContainer::Nothing),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ExistingContainer::Nothing),
+            Ok(_) => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(chain(&error)),
         };
         let label = |key: &str| found.effective.labels.get(key).map(String::as_str);
         let same = label(label::TASK_SERVICE) == Some(task.service.as_str())
             && label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str());
         if same && has_addresses(&found.spec, task) && devices::has_task_devices(&found.spec, task) {
-            return Ok(ExistingContainer::Ours(found.id.to_string()));
+            return Ok(Some(found.id.to_string()));
         }
         let same_project = task.project.is_some() && label(label::PROJECT) == task.project.as_deref();
         if !same_project && label(label::TASK_SERVICE) != Some(task.service.as_str()) {
             return Err(format!("the name {name:?} is in use by container {}", found.id.short()));
         }
-        let (old, volumes) = (found.id.to_string(), anonymous(&found));
+        let old = found.id.to_string();
         let gone = match self.stop(&old, task).await {
             Ok(()) => self.remove(&old, task).await,
             Err(error) => Err(error),
         };
-        self.take_anonymous_volumes(task);
         gone.map_err(|error| format!("cannot remove the outdated container {name}: {error}"))?;
-        Ok(ExistingContainer::Replaced(volumes))
+        Ok(None)
     }
 
     /// Pulls the image if it is missing or the policy requires it. Returns its id if the name refers to another image.
@@ -322,25 +318,17 @@ fn say_where_it_runs(spec: &mut ContainerSpec, task: &Task) {
     }
 }
 
-/// An existing container with the task's name.
-enum ExistingContainer {
-    Nothing,
-    /// A container with the same definition.
-    Ours(String),
-    /// A container with another definition, which was removed; contains its anonymous volumes.
-    Replaced(Vec<(String, String)>),
-}
-
-/// Mounts the anonymous volumes of the container that this one replaces.
-fn take_over(spec: &mut ContainerSpec, left: Vec<(String, String)>) {
+/// Mounts the anonymous volumes of the container that this one replaces, where it would get new ones.
+fn take_over(spec: &mut ContainerSpec, image_volumes: &[String], left: Vec<(String, String)>) {
     for (target, volume) in left {
-        match spec.mounts.iter_mut().find(|mount| mount.target == target) {
+        let is_target = |path: &String| path.trim_matches('/') == target.trim_matches('/');
+        match spec.mounts.iter_mut().find(|mount| is_target(&mount.target)) {
             Some(mount) if mount.kind == MountKind::Volume && mount.source.is_none() => mount.source = Some(volume),
-            // The new definition mounts something else at this path.
-            Some(_) => {}
-            None => {
-                spec.mounts.push(Mount { kind: MountKind::Volume, source: Some(volume), target, ..Mount::default() })
+            None if image_volumes.iter().any(is_target) => {
+                spec.mounts.push(Mount { kind: MountKind::Volume, source: Some(volume), target, ..Mount::default() });
             }
+            // The new definition mounts something else at this path, or nothing.
+            _ => {}
         }
     }
 }
@@ -358,8 +346,12 @@ mod tests {
             ],
             ..ContainerSpec::default()
         };
-        let left = [("/data", "a"), ("/etc", "b"), ("/image", "c")];
-        take_over(&mut spec, left.iter().map(|(t, v)| ((*t).to_owned(), (*v).to_owned())).collect());
+        let left = [("/data", "a"), ("/etc", "b"), ("/image", "c"), ("/dropped", "d")];
+        take_over(
+            &mut spec,
+            &["/image/".into()],
+            left.iter().map(|(t, v)| ((*t).to_owned(), (*v).to_owned())).collect(),
+        );
         let mounts: Vec<_> = spec.mounts.iter().map(|m| (m.target.as_str(), m.source.as_deref())).collect();
         assert_eq!(mounts, [("/data", Some("a")), ("/etc", Some("/x")), ("/image", Some("c"))]);
     }

@@ -24,6 +24,12 @@ pub fn apply_local_defaults(project: &mut Project) {
     }
 }
 
+/// Returns where a needed file is. A seccomp profile's path is relative to the project, or else to the current directory.
+pub(crate) fn locate(project: &Project, path: &str) -> String {
+    let in_project = project.working_dir.join(path);
+    if in_project.exists() { in_project.to_string_lossy().into_owned() } else { path.to_owned() }
+}
+
 fn executable_mode(path: &str) -> Option<FileMode> {
     (Path::new(path).metadata().ok()?.mode() & 0o111 != 0).then_some(FileMode(0o555))
 }
@@ -33,7 +39,7 @@ fn executable_mode(path: &str) -> Option<FileMode> {
 pub async fn read_files(project: &Project) -> BTreeMap<String, ClientFile> {
     let mut files = BTreeMap::new();
     for path in needed_files(project) {
-        let given = read_secret_file(&path)
+        let given = read_secret_file(&locate(project, &path))
             .await
             .map_or_else(|error| ClientFile::Unreadable(error.to_string()), ClientFile::Bytes);
         files.insert(path, given);

@@ -37,7 +37,10 @@ pub fn one_off(
     let names = [service.to_owned()];
     let project =
         project.clone().with_services(&names, DependencySelection::Alone).map_err(|error| vec![error.to_string()])?;
-    let files = needed_files(&project).into_iter().map(|path| (path.clone(), read(&path))).collect::<BTreeMap<_, _>>();
+    let files = needed_files(&project)
+        .into_iter()
+        .map(|path| (path.clone(), read(&crate::local_files::locate(&project, &path))))
+        .collect::<BTreeMap<_, _>>();
     // Assume that all built images exist; the engine reports those that do not.
     let built = project.services.values().map(|service| project.image_of(service)).collect();
     let desired = convert(&project, &names, &ConversionInputs { files, built })?;

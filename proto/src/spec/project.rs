@@ -95,7 +95,7 @@ pub struct UpOptions {
     pub no_start: bool,
     /// Nodes pull with the request's credentials, which are stored with the services.
     pub with_registry_auth: bool,
-    /// Only for a plan: images that will have been built before the real `up`.
+    /// Images that the client has just built, which are not pulled; for a plan, those that it would build.
     pub to_be_built: Vec<String>,
     /// Whether this is `stack deploy`, whose unhealthy containers are replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

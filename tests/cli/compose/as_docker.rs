@@ -404,3 +404,33 @@ configs: {script: {file: script}}",
         assert_eq!(host.hoist(&["compose", "logs", "--no-log-prefix", flag]).ok(), "ran\n");
     }
 }
+
+#[test]
+fn anonymous_volumes_survive_repeated_and_failed_recreation() {
+    let host = project("services: {db: {build: ., command: sleep 1000, stop_grace_period: 0s, volumes: [/listed]}}");
+    host.write("Dockerfile", "FROM busybox\nVOLUME /declared\n");
+    let up = |settings: &str| {
+        host.write("compose.override.yaml", &format!("services: {{db: {{{settings}}}}}"));
+        host.hoist(&["up", "-d", "--force-recreate"])
+    };
+    let rows = || host.hoist(&["exec", "p-db-1", "ls", "/declared/rows", "/listed/rows"]).stdout;
+    up("").ok();
+    host.hoist(&["exec", "p-db-1", "touch", "/declared/rows", "/listed/rows"]).ok();
+    for broken in ["command: absent", "cpuset: '9999'"] {
+        assert_ne!(up(broken).code, 0);
+        up("").ok();
+        assert_eq!(rows(), "/declared/rows\n/listed/rows\n", "{broken}");
+    }
+    up("volumes: !reset []").ok();
+    assert_eq!(rows(), "/declared/rows\n");
+}
+
+#[test]
+fn seccomp_profile_is_relative_to_the_project() {
+    let host = project("services: {}");
+    host.write("part/compose.yaml", "services: {app: {image: busybox, security_opt: [seccomp=./profile.json]}}");
+    host.write("part/profile.json", r#"{"defaultAction": "SCMP_ACT_ALLOW"}"#);
+    for command in ["create", "run"] {
+        host.hoist(&["compose", "-f", "part/compose.yaml", command, "app"]).ok();
+    }
+}

@@ -127,3 +127,20 @@ fn watch_prunes_the_unused_images_of_a_rebuilt_service() {
     assert!(pruned);
     host.hoist(&["image", "inspect", unrelated.trim(), "p-app"]).ok();
 }
+
+#[test]
+fn pull_always_does_not_need_or_replace_built_images() {
+    let mut host = project("services: {unnamed: {build: .}, named: {build: ., image: '$IMAGE'}}");
+    let image = format!("{}/app", host.registry());
+    host.write(".env", &format!("IMAGE={image}"));
+    host.write("Dockerfile", DOCKERFILE);
+    let is_built = |flags: &[&str]| {
+        host.hoist(&[&["compose", "create", "--pull", "always"], flags].concat()).ok();
+        host.hoist(&["inspect", "-f", "{{.Config.Env}}", "p-named-1"]).ok().contains("ORIGIN=built")
+    };
+    assert_eq!([is_built(&[]), is_built(&[])], [true, true]);
+    host.hoist(&["compose", "run", "--rm", "--pull", "always", "unnamed"]).ok();
+    host.hoist(&["tag", "busybox", &image]).ok();
+    host.hoist(&["push", &image]).ok();
+    assert_eq!([is_built(&["--build"]), is_built(&[])], [true, false]);
+}

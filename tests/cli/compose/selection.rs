@@ -1,7 +1,7 @@
 //! Which project, services and containers a command applies to.
 
 use super::as_docker::project;
-use crate::support::{HOIST, TestHost, run};
+use crate::support::{HOIST, TestHost, run, wait_until};
 
 const OTHER_FILE: &str = "services: {other: {image: busybox, command: sleep 1000, stop_grace_period: 0s}}";
 
@@ -117,14 +117,17 @@ fn stop_reaches_a_container_that_was_restarted_while_stopped() {
 }
 
 #[test]
-fn renamed_service_takes_over_its_port_or_container_name() {
-    for setting in ["ports: ['8080:80']", "container_name: fixed"] {
+fn renamed_service_takes_over_its_port_container_name_or_address() {
+    for setting in ["ports: ['8080:80']", "container_name: fixed", "networks: {default: {ipv4_address: 10.9.0.9}}"] {
         let file =
             format!("services: {{old: {{image: busybox, command: sleep 1000, stop_grace_period: 1s, {setting}}}}}");
+        let file = file + "\nnetworks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}";
         let host = project(&file);
         host.hoist(&["up", "-d"]).ok();
         host.write("compose.yaml", &format!("name: p\n{}", file.replace("old", "new")));
-        assert!(host.hoist(&["up", "-d"]).fails(1).contains(r#"by service "old""#));
+        if !setting.contains("address") {
+            assert!(host.hoist(&["up", "-d"]).fails(1).contains(r#"by service "old""#));
+        }
         host.hoist(&["up", "-d", "--remove-orphans"]).ok();
         assert_eq!(states(&host), ["new running"]);
         host.hoist(&["compose", "rollback"]).ok();
@@ -147,4 +150,38 @@ fn down_keeps_a_volume_that_the_file_has_renamed_or_made_external() {
     assert_eq!(compose("NAME=scratch", &["down", "-v"]), "production\n");
     assert_eq!(compose("NAME=production\nEXTERNAL=true", &["down", "-v"]), "production\n");
     assert_eq!(compose("NAME=production", &["down", "-v"]), "");
+}
+
+#[test]
+fn container_from_a_built_image_is_not_part_of_the_project() {
+    let host = project("services: {app: {build: ., command: sleep 1000, stop_grace_period: 0s}}");
+    host.write("Dockerfile", "FROM busybox\n");
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["run", "-d", "--stop-timeout", "0", "p-app", "sleep", "1000"]).ok();
+    for command in ["kill", "stop"] {
+        host.hoist(&["compose", command]).ok();
+    }
+    assert_eq!(states(&host), ["app exited", "app running"]);
+}
+
+#[test]
+fn project_cannot_replace_a_service_of_another_with_the_same_full_name() {
+    let host = project("services: {an_other: {IDLE}}");
+    host.write("other.yaml", OTHER_FILE);
+    host.hoist(&["up", "-d"]).ok();
+    assert!(host.hoist(&["up", "-d", "-p", "p_an", "-f", "other.yaml"]).fails(1).contains("rename one of them"));
+    assert_eq!(states(&host), ["an_other running"]);
+}
+
+#[test]
+fn ports_conflict_only_if_they_are_bound() {
+    let host = project(
+        "services: {web: {IDLE, ports: ['8080:80']}, spare: {IDLE, ports: ['8080:80'], scale: 0},
+  direct: {IDLE, ports: ['8080:80'], network_mode: host}}",
+    );
+    host.hoist(&["up", "-d"]).ok();
+    assert!(host.hoist(&["up", "-d", "-p", "copy"]).fails(1).contains("already published"));
+    host.hoist(&["stop", "p-web-1"]).ok();
+    assert!(wait_until(|| host.hoist(&["compose", "ls"]).ok().contains("exited(1)")));
+    host.hoist(&["up", "-d", "-p", "copy"]).ok();
 }

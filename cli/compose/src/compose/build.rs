@@ -81,7 +81,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Co
 }
 
 /// Builds the images that `up`, `create` and `run` need: the requested ones, and those that are missing. Returns the
-/// images that a dry run would build.
+/// images that it has built, or that a dry run would build.
 pub async fn build_required_images(
     context: &Context,
     args: &ProjectArgs,
@@ -109,7 +109,7 @@ pub async fn build_required_images(
     let choice = BuildOverrides { one_platform: !has_several_nodes(context).await?, ..BuildOverrides::default() };
     build(context, args, project, &wanted, &choice, make.quiet_build).await?;
     let images = wanted.iter().filter_map(|name| project.services.get(name)).map(|service| project.image_of(service));
-    Ok(if args.dry_run { images.collect() } else { Vec::new() })
+    Ok(images.collect())
 }
 
 async fn has_several_nodes(context: &Context) -> Result<bool, Failure> {

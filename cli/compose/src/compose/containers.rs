@@ -2,7 +2,7 @@
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use hoist_docker::dto::container::ProjectContainerList;
-use hoist_proto::label::PRE_START_OF;
+use hoist_proto::label::{NUMBER, ONE_OFF, PRE_START_OF};
 
 /// An entry in the daemon's list of a project's containers.
 pub use hoist_docker::dto::container::ContainerListEntry as Container;
@@ -30,6 +30,11 @@ impl ContainerSelection {
     }
 }
 
+/// Returns whether a container was created for a project. Others may have inherited its label from a built image.
+pub fn is_managed(container: &Container) -> bool {
+    [ONE_OFF, NUMBER].iter().any(|label| container.labels.contains_key(*label))
+}
+
 /// Returns the service that a container belongs to; for a `pre_start` step, the one that it prepares.
 pub fn owner(container: &Container) -> &str {
     container.labels.get(PRE_START_OF).map_or(container.service(), String::as_str)
@@ -49,7 +54,8 @@ pub async fn list(
     }
     let mut found = listed.containers;
     found.retain(|container| {
-        (services.is_empty() || services.iter().any(|service| service == container.service()))
+        is_managed(container)
+            && (services.is_empty() || services.iter().any(|service| service == container.service()))
             && (which.includes_one_off() || !container.is_one_off())
     });
     found.sort_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));

@@ -201,7 +201,7 @@ impl<'a> ProjectFollower<'a> {
 
     fn note(&mut self, event: &EventMessage) {
         let container = event.container();
-        if !(self.choice.followed)(&container) || container.is_one_off() {
+        if !(self.choice.followed)(&container) || container.is_one_off() || !containers::is_managed(&container) {
             return;
         }
         let id = container.id.clone();

@@ -26,7 +26,7 @@ use hoist_docker::{
 };
 use hoist_proto::{
     id::ContainerId,
-    spec::{ContainerSpec, MountKind, NetworkSpec, SentFiles, UpOptions},
+    spec::{ContainerSpec, MountKind, NetworkSpec, PullPolicy, SentFiles, UpOptions},
 };
 use serde_json::json;
 
@@ -55,14 +55,24 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
         quiet_pull: flags.quiet_pull || flags.quiet,
         ..ContainerCreationArgs::default()
     };
-    build::build_required_images(context, args, &project, std::slice::from_ref(&flags.service), flags.no_deps, &make)
-        .await?;
+    let built = build::build_required_images(
+        context,
+        args,
+        &project,
+        std::slice::from_ref(&flags.service),
+        flags.no_deps,
+        &make,
+    )
+    .await?;
     let mut over = given(flags, &project)?;
     use_project_volumes(&mut project, &flags.service, &mut over);
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
     let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
     let mut container = overlay(flags, over, &made)?;
+    if container.pull == PullPolicy::Always && (service.image.is_none() || built.contains(&container.image)) {
+        container.pull = PullPolicy::Missing;
+    }
     terminal::check(container.tty, container.open_stdin && !flags.detach)?;
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
@@ -80,7 +90,8 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     }
     // Naming an optional dependency would enable its profile.
     let needed = service.depends_on.iter().filter(|(name, how)| how.required || project.services.contains_key(*name));
-    bring_up_dependencies(context, args, flags, &project, needed.map(|(name, _)| name.clone()).collect()).await?;
+    bring_up_dependencies(context, args, flags, &project, needed.map(|(name, _)| name.clone()).collect(), built)
+        .await?;
     for network in &made.networks {
         ensure_network(context, network).await?;
     }
@@ -228,6 +239,7 @@ async fn bring_up_dependencies(
     flags: &RunArgs,
     project: &Project,
     services: Vec<String>,
+    built: Vec<String>,
 ) -> Result<(), Failure> {
     if flags.no_deps || services.is_empty() {
         return lifecycle::clear_orphans(context, args, project, flags.remove_orphans).await;
@@ -236,8 +248,13 @@ async fn bring_up_dependencies(
     if flags.quiet {
         args.progress = Some(Mode::Quiet);
     }
-    let options =
-        UpOptions { services, remove_orphans: flags.remove_orphans, pull: flags.pull.policy(), ..UpOptions::default() };
+    let options = UpOptions {
+        services,
+        remove_orphans: flags.remove_orphans,
+        pull: flags.pull.policy(),
+        to_be_built: built,
+        ..UpOptions::default()
+    };
     up::apply(context, &args, "run", project, options).await?;
     for (name, dependency) in project.services.get(&flags.service).into_iter().flat_map(|service| &service.depends_on) {
         for container in

@@ -39,8 +39,8 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &WatchArgs) -> Co
     if !flags.no_up {
         crate::migrate::check_before_up(context, &project, false).await?;
         let make = ContainerCreationArgs { build: true, quiet_build: flags.quiet, ..ContainerCreationArgs::default() };
-        build::build_required_images(context, args, &project, &flags.services, false, &make).await?;
-        let options = UpOptions { services: flags.services.clone(), ..UpOptions::default() };
+        let to_be_built = build::build_required_images(context, args, &project, &flags.services, false, &make).await?;
+        let options = UpOptions { services: flags.services.clone(), to_be_built, ..UpOptions::default() };
         up::apply(context, args, "up", &project, options).await?;
     }
     let options = RebuildOptions { quiet: flags.quiet, prune: flags.prune };
@@ -162,8 +162,9 @@ async fn rebuild(
 ) -> Result<(), Failure> {
     let services = vec![service.to_owned()];
     let make = ContainerCreationArgs { build: true, quiet_build: quiet, ..ContainerCreationArgs::default() };
-    build::build_required_images(context, args, project, &services, true, &make).await?;
-    up::apply(context, args, "up", project, UpOptions { services, no_deps: true, ..UpOptions::default() }).await?;
+    let to_be_built = build::build_required_images(context, args, project, &services, true, &make).await?;
+    up::apply(context, args, "up", project, UpOptions { services, no_deps: true, to_be_built, ..UpOptions::default() })
+        .await?;
     if prune {
         let labels = [format!("{}={}", label::PROJECT, project.name), format!("{}={service}", label::SERVICE)];
         let filters = serde_json::json!({ "dangling": ["true"], "label": labels });

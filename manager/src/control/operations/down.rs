@@ -183,9 +183,10 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         tx.modify::<ClusterNetwork>(&network.id, |network| network.removing = true)?;
     }
     let staying_volume = |id| staying.iter().any(|service| service.spec.task.volumes.contains(id));
-    let is_in_use = |volume: &ClusterVolume| {
-        options.volumes_in_use.as_ref().is_none_or(|keys| volume.key.as_ref().is_some_and(|key| keys.contains(key)))
-            && options.volume_names.as_ref().is_none_or(|names| volume.external || names.contains(&volume.spec.name))
+    let is_in_use = |volume: &ClusterVolume| match (&options.volume_names, &options.volumes_in_use) {
+        (Some(names), _) if !volume.external => names.contains(&volume.spec.name),
+        (_, Some(keys)) => volume.key.as_ref().is_some_and(|key| keys.contains(key)),
+        (_, None) => true,
     };
     for volume in volumes.iter().filter(|volume| options.volumes && !staying_volume(&volume.id) && is_in_use(volume)) {
         let is_down = |node: &&NodeId| tx.nodes().get(node).is_some_and(|node| node.status.state == NodeState::Down);

@@ -26,6 +26,10 @@ pub(super) struct PreparedUpRequest {
     pub(super) options: UpOptions,
     pub(super) known: PlanningFacts,
     credentials: BTreeMap<String, String>,
+    /// The images of services with a build section. If one exists, a registry need not have it.
+    buildable: BTreeSet<String>,
+    /// The images that no pull may replace: those just built, and those whose default name refers to no registry.
+    local: BTreeSet<String>,
 }
 
 impl ControlApi {
@@ -101,7 +105,11 @@ impl ControlApi {
             }
         }
         self.note_exposed_ports(&desired, &mut known).await;
-        Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials })
+        let builds = || project.services.values().filter(|service| service.build.is_some());
+        let buildable = builds().map(|service| project.image_of(service)).collect();
+        let unnamed = builds().filter(|service| service.image.is_none()).map(|service| project.image_of(service));
+        let local = unnamed.chain(options.to_be_built.iter().cloned()).collect();
+        Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials, buildable, local })
     }
 
     /// Looks up the ports of the images whose routes name none.
@@ -180,7 +188,10 @@ impl ControlApi {
         let made: BTreeSet<&str> = steps.filter_map(|step| step.service.as_deref()).collect();
         for service in &prepared.desired.services {
             let container = &service.spec.task.container;
-            let policy = prepared.options.pull.unwrap_or(container.pull);
+            let policy = match prepared.options.pull.unwrap_or(container.pull) {
+                PullPolicy::Always if prepared.local.contains(&container.image) => PullPolicy::Missing,
+                policy => policy,
+            };
             let made = made.contains(service.key.as_str());
             let here = prepared.known.images.contains_key(&container.image) && container.platform.is_none();
             if policy == PullPolicy::Always || (made && !here) {
@@ -205,6 +216,10 @@ impl ControlApi {
         for (image, fetched) in join_all(fetches).await {
             match fetched {
                 Ok(id) => drop(prepared.known.images.insert(image, id)),
+                Err(error) if prepared.buildable.contains(&image) && prepared.known.images.contains_key(&image) => {
+                    let message = format!("using the local image {image}, as it cannot be pulled: {error}");
+                    let _ = events.send(ProjectEvent::Warning { message }).await;
+                }
                 Err(error) if error.contains(&image) => problems.push(error),
                 Err(error) => problems.push(format!("image {image}: {error}")),
             }

@@ -1,18 +1,21 @@
 //! Conflicts over container names and host ports, which only one service can have.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
 
-use hoist_proto::spec::{PortSpec, Protocol, Service, ServiceLifecycle, ServiceSpec};
+use hoist_proto::spec::{NetworkMode, PortSpec, Protocol, Service, ServiceLifecycle, ServiceMode, ServiceSpec};
+use hoist_store::Tables;
 
 use super::{PreparedPlan, ProjectPlanner};
-use crate::control::ControlError;
+use crate::{control::ControlError, networks::is_cluster};
 
-/// Services by container name and host port, so that each is compared only with those that may conflict.
+/// Services by container name, host port and address, so that each is compared only with those that may conflict.
 #[derive(Default)]
 struct NameAndPortIndex<'a> {
     services: Vec<&'a ServiceSpec>,
     names: HashMap<&'a str, Vec<usize>>,
     ports: HashMap<(Protocol, u16), Vec<usize>>,
+    addresses: HashMap<IpAddr, Vec<usize>>,
 }
 
 impl<'a> NameAndPortIndex<'a> {
@@ -22,6 +25,9 @@ impl<'a> NameAndPortIndex<'a> {
             holders.services.push(spec);
             if let Some(name) = container_name(spec) {
                 holders.names.entry(name).or_default().push(place);
+            }
+            for address in fixed_addresses(spec) {
+                holders.addresses.entry(address).or_default().push(place);
             }
             for port in &spec.task.container.ports {
                 if let Some(number) = single(port) {
@@ -37,13 +43,15 @@ impl<'a> NameAndPortIndex<'a> {
         let names = container_name(spec).and_then(|name| self.names.get(name));
         let ports = spec.task.container.ports.iter();
         let ports = ports.filter_map(|port| self.ports.get(&(port.protocol, single(port)?)));
-        names.into_iter().chain(ports).flatten().copied().collect()
+        let addresses = fixed_addresses(spec).filter_map(|address| self.addresses.get(&address));
+        names.into_iter().chain(ports).chain(addresses).flatten().copied().collect()
     }
 }
 
 pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     let mut problems = Vec::new();
-    let (desired, no_start) = (planner.desired, planner.options.no_start);
+    let (desired, tables) = (planner.desired, planner.tables);
+    let publishes = |spec: &ServiceSpec| !planner.options.no_start && publishes_ports(tables, spec);
     // Within the project the file's definition counts, not the stored one that it replaces.
     let replaced: HashSet<&str> = desired.services.iter().map(|service| service.spec.name.as_str()).collect();
     let is_removed_orphan = |spec: &ServiceSpec| {
@@ -56,13 +64,23 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     );
     for wanted in &desired.services {
         for rival in others.rivals(&wanted.spec) {
-            clash(&wanted.key, &wanted.spec, others.services[rival], no_start, &mut problems);
+            let other = others.services[rival];
+            let both_publish = publishes(&wanted.spec) && publishes(other) && !has_released_ports(tables, other);
+            clash(&wanted.key, &wanted.spec, other, both_publish, &mut problems);
+        }
+        let origin = tables.services().named(&wanted.spec.name).and_then(|there| there.spec.compose.as_ref());
+        if let Some(origin) = origin.filter(|origin| origin.project != desired.project) {
+            problems.push(format!(
+                "service {:?}: its full name {:?} is that of service {:?} of project {:?}; rename one of them",
+                wanted.key, wanted.spec.name, origin.service, origin.project
+            ));
         }
     }
     let own = NameAndPortIndex::of(desired.services.iter().map(|service| &service.spec));
     for (place, one) in desired.services.iter().enumerate() {
         for rival in own.rivals(&one.spec).range(place + 1..) {
-            clash(&one.key, &one.spec, own.services[*rival], no_start, &mut problems);
+            let other = own.services[*rival];
+            clash(&one.key, &one.spec, other, publishes(&one.spec) && publishes(other), &mut problems);
         }
     }
     for name in planner.options.scale.keys() {
@@ -77,7 +95,7 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
 }
 
 impl PreparedPlan {
-    /// Returns the removed services whose container name or host port another one takes over, as after a renaming.
+    /// Returns the removed services whose container name, host port or address another one takes over, as after a renaming.
     pub(crate) fn displaced(&self) -> Vec<&Service> {
         let (mut leaving, staying): (Vec<_>, Vec<_>) =
             self.writes.services.iter().partition(|service| service.spec.lifecycle == ServiceLifecycle::Removed);
@@ -94,6 +112,24 @@ fn removed_service<'a>(planner: &'a ProjectPlanner<'_>) -> Option<&'a Service> {
     })
 }
 
+/// Returns whether a running service needs its ports. In a cluster, the routing mesh holds them even without a container.
+fn publishes_ports(tables: &Tables, spec: &ServiceSpec) -> bool {
+    is_cluster(tables)
+        || spec.mode != ServiceMode::Replicated { replicas: 0 } && spec.task.container.network_mode != NetworkMode::Host
+}
+
+/// Returns whether all containers of a stored service on a single machine have exited.
+fn has_released_ports(tables: &Tables, spec: &ServiceSpec) -> bool {
+    let service = tables.services().named(&spec.name);
+    let mut tasks = service.into_iter().flat_map(|service| tables.tasks_of(&service.id)).peekable();
+    !is_cluster(tables) && tasks.peek().is_some() && tasks.all(|task| task.status.state.is_final())
+}
+
+fn fixed_addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
+    let networks = spec.task.container.networks.iter();
+    networks.flat_map(|network| [network.ipv4.map(IpAddr::V4), network.ipv6.map(IpAddr::V6)]).flatten()
+}
+
 fn container_name(spec: &ServiceSpec) -> Option<&str> {
     spec.compose.as_ref()?.container_name.as_deref()
 }
@@ -103,7 +139,7 @@ fn single(port: &PortSpec) -> Option<u16> {
     port.host_port.filter(|(first, last)| first == last).map(|(first, _)| first)
 }
 
-fn clash(key: &str, wanted: &ServiceSpec, other: &ServiceSpec, no_start: bool, problems: &mut Vec<String>) {
+fn clash(key: &str, wanted: &ServiceSpec, other: &ServiceSpec, both_publish: bool, problems: &mut Vec<String>) {
     let whose = match &other.compose {
         Some(origin) => format!("service {:?} of project {:?}", origin.service, origin.project),
         None => format!("service {:?}", other.name),
@@ -113,7 +149,7 @@ fn clash(key: &str, wanted: &ServiceSpec, other: &ServiceSpec, no_start: bool, p
     {
         problems.push(format!("service {key:?}: container name {name:?} is used by {whose}"));
     }
-    if no_start || other.lifecycle != ServiceLifecycle::Running {
+    if !both_publish || other.lifecycle != ServiceLifecycle::Running {
         return;
     }
     for port in &wanted.task.container.ports {
@@ -126,9 +162,10 @@ fn clash(key: &str, wanted: &ServiceSpec, other: &ServiceSpec, no_start: bool, p
 
 /// Returns whether both port specs request the same host port on the same address.
 fn overlap(left: &PortSpec, right: &PortSpec) -> bool {
-    let any = |ip: Option<std::net::IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
+    let any = |ip: Option<IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
     left.protocol == right.protocol
         && single(left).is_some()
         && single(left) == single(right)
+        && left.host_ip.zip(right.host_ip).is_none_or(|(left, right)| left.is_ipv4() == right.is_ipv4())
         && (any(left.host_ip) || any(right.host_ip) || left.host_ip == right.host_ip)
 }
