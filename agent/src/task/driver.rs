@@ -148,7 +148,7 @@ impl TaskDriver {
             TaskState::Accepted | TaskState::Preparing => {
                 self.report(TaskState::Preparing, "being prepared");
                 match self.prepare(task).await {
-                    Ok(()) => self.report(TaskState::Ready, "ready to start"),
+                    Ok(()) => self.report_ready(task).await,
                     // The desired state has changed meanwhile; the next step handles it.
                     Err(None) => {}
                     Err(Some(error)) => self.fail(TaskState::Rejected, "cannot be prepared", error),
@@ -161,6 +161,17 @@ impl TaskDriver {
             // The task has ended, but a user may start its container again.
             _ => self.look_again(task).await,
         }
+    }
+
+    async fn report_ready(&mut self, task: &Task) {
+        // A project's container may stay created for long, and `up` must notice if its image is rebuilt meanwhile.
+        if let Some(container) =
+            self.container.as_ref().filter(|_| task.project.is_some() && task.desired < TaskState::Running)
+        {
+            let seen = self.machine().look(&container.id, &self.status).await;
+            self.status.image_id = seen.and_then(|seen| seen.status.image_id);
+        }
+        self.report(TaskState::Ready, "ready to start");
     }
 
     /// Prepares the task. Returns `Err(None)` if it is no longer wanted.

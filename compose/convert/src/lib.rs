@@ -30,7 +30,7 @@ use hoist_toolbox::json::digest;
 use serde_json::Value;
 
 pub use local_files::{
-    apply_local_defaults, local_file_sources, own_paths, project_inputs, read_files, read_secret_file,
+    keep_files_executable, local_file_sources, own_paths, project_inputs, read_files, read_secret_file,
 };
 pub use one_off::{OneOffContainer, one_off};
 

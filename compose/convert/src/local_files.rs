@@ -10,11 +10,9 @@ use crate::{ConversionInputs, needed_files};
 /// Maximum size of a secret or config, in bytes.
 const MAX_SECRET_BYTES: u64 = 1 << 20;
 
-/// Completes the services with `DOCKER_DEFAULT_PLATFORM`, and keeps the files of their secrets and configs executable.
-pub fn apply_local_defaults(project: &mut Project) {
-    let platform = project.environment.get("DOCKER_DEFAULT_PLATFORM").filter(|value| !value.is_empty());
+/// Makes the secrets and configs that set no mode executable if their files are.
+pub fn keep_files_executable(project: &mut Project) {
     for service in project.services.values_mut() {
-        service.platform = service.platform.take().or_else(|| platform.cloned());
         for mount in &mut service.secrets {
             mount.mode = mount.mode.or_else(|| executable_mode(project.secrets.get(&mount.source)?.file.as_ref()?));
         }

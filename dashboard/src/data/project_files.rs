@@ -83,7 +83,7 @@ pub async fn request(
     let loaded = blocking(move || load_with(&options, &edited)).await;
     let mut project =
         loaded.map_err(|error| ApiError::bad_request(error.to_string()))?.project.without_unused_resources();
-    hoist_convert::apply_local_defaults(&mut project);
+    hoist_convert::keep_files_executable(&mut project);
     let mut wishes = std::iter::once(&project.extensions).chain(project.services.values().map(|one| &one.extensions));
     if wishes.any(|extensions| extensions.get(AS_ME_EXTENSION_KEY).is_some()) {
         return Err(refuse(format!(

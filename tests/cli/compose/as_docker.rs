@@ -314,7 +314,6 @@ fn flags_of_run_override_the_service() {
     let flags = ["compose", "run", "--rm", "--cap-drop=chown", "-eC=flag", "--env-from-file=extra.env", "--labels=a=b"];
     let output = host.hoist(&[&flags[..], &["app", "sh", "-c", script]].concat()).ok();
     assert_eq!(output, "a b/a bc/flag CapEff: 0000000000000020\n");
-    assert!(host.hoist(&["compose", "run", "--tty", "app"]).fails(1).contains("the input device is not a TTY"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use hoist_compose::{
     ConfigFile, LoadOptions, ServiceErrorPolicy, load,
     model::{Project, hoist_keys},
 };
+use hoist_image::Platform;
 use hoist_proto::{
     label::PRE_START_OF,
     spec::{ProjectDetail, ServiceSpec},
@@ -50,7 +51,8 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
         ));
     }
     fill_proxies(&mut project, &context.proxies);
-    hoist_convert::apply_local_defaults(&mut project);
+    fill_platform(&mut project);
+    hoist_convert::keep_files_executable(&mut project);
     as_me::apply(context, &mut project, &CallerEnvironment::from_process())?;
     Ok(if args.all_resources { project } else { project.without_unused_resources() })
 }
@@ -68,6 +70,19 @@ fn fill_proxies(project: &mut Project, proxies: &[(String, String)]) {
             for (name, value) in proxies {
                 given.entry(name.clone()).or_insert_with(|| Some(value.clone()));
             }
+        }
+    }
+}
+
+/// Applies `DOCKER_DEFAULT_PLATFORM` to the services that set no platform. This machine's own platform is left unset,
+/// because only then do all nodes of a cluster get the very same image.
+fn fill_platform(project: &mut Project) {
+    let is_foreign = |text: &&String| {
+        text.parse().is_ok_and(|platform: Platform| platform.architecture != Platform::host().architecture)
+    };
+    if let Some(platform) = project.environment.get("DOCKER_DEFAULT_PLATFORM").filter(is_foreign) {
+        for service in project.services.values_mut() {
+            service.platform.get_or_insert_with(|| platform.clone());
         }
     }
 }
@@ -230,8 +245,9 @@ pub async fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<Re
     {
         context.printer.warn(format!("continuing without the compose file: {}", failure.message));
     }
-    // A file that happens to be in or above the current directory may be another project's.
-    let records = records(context, &name).await?;
+    // A file that happens to be in or above the current directory may be another project's. A worker has no records to
+    // tell, but can still show its containers.
+    let records = if loaded.is_ok() { records(context, &name).await.unwrap_or_default() } else { None };
     let project = loaded.ok().filter(|project| records.is_none_or(|records| is_file_of(project, &records)));
     Ok(ResolvedProject { name, project })
 }

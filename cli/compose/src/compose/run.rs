@@ -73,7 +73,6 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     if container.pull == PullPolicy::Always && (service.image.is_none() || built.contains(&container.image)) {
         container.pull = PullPolicy::Missing;
     }
-    terminal::check(container.tty, container.open_stdin && !flags.detach)?;
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
