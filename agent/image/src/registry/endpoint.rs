@@ -77,8 +77,8 @@ impl RegistryEndpoint {
         RegistryEndpoint::new(domain, address, None, &[], options)
     }
 
-    /// Returns the endpoint for a domain with [`insecure_addresses`]. It connects to no others, so that a name server
-    /// cannot turn off TLS for the rest of the world.
+    /// Returns the endpoint for a domain with [`insecure_addresses`]. The name is pinned to them, so that a later lookup
+    /// cannot lead outside the insecure networks. A proxy resolves the name itself.
     pub(crate) fn for_insecure_addresses(
         domain: &str,
         addresses: &[SocketAddr],

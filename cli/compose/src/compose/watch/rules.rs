@@ -48,7 +48,7 @@ pub fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<Active
             let initial_sync =
                 rule.initial_sync || rule.extensions.get("x-initialSync").is_some_and(|value| value == true);
             if !initial_sync && !active.is_missing {
-                active.seen = look(&active.root, &active.filter)?;
+                active.seen = snapshot(&active.root, &active.filter)?;
             }
             found.push(active);
         }
@@ -114,7 +114,7 @@ impl<'p> ActiveWatchRule<'p> {
         }
         let (root, filter) = (self.root.clone(), self.filter.clone());
         // The scan fails if a file is removed meanwhile; try again next time.
-        let Ok(Ok(now)) = tokio::task::spawn_blocking(move || look(&root, &filter)).await else {
+        let Ok(Ok(now)) = tokio::task::spawn_blocking(move || snapshot(&root, &filter)).await else {
             return Ok((Vec::new(), Vec::new()));
         };
         let changes = changes(&self.seen, &now);
@@ -141,7 +141,7 @@ fn patterns(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-fn look(root: &Path, filter: &WatchFilter) -> Result<FileSnapshot, Failure> {
+fn snapshot(root: &Path, filter: &WatchFilter) -> Result<FileSnapshot, Failure> {
     let WatchFilter { ignore, build, include } = filter;
     let manifest = walk(root, ignore).map_err(|error| Failure::from_error(&error))?;
     let files = manifest.entries.into_iter().filter_map(|entry| {
@@ -181,14 +181,14 @@ mod tests {
         let include = IgnoreFile::from_patterns(["**/*.js"]).unwrap();
         let build = Some((IgnoreFile::from_patterns(["src/secret.js"]).unwrap(), "src".to_owned()));
         let filter = WatchFilter { ignore, build, include };
-        let before = look(dir.path(), &filter).unwrap();
+        let before = snapshot(dir.path(), &filter).unwrap();
         assert_eq!(before.keys().collect::<Vec<_>>(), ["a.js"]);
         fs_err::write(dir.path().join("a.js"), "22").unwrap();
         fs_err::write(dir.path().join("c.js"), "3").unwrap();
-        let now = look(dir.path(), &filter).unwrap();
+        let now = snapshot(dir.path(), &filter).unwrap();
         assert_eq!(changes(&before, &now), (vec!["a.js".into(), "c.js".into()], vec![]));
         fs_err::remove_file(dir.path().join("c.js")).unwrap();
-        let later = look(dir.path(), &filter).unwrap();
+        let later = snapshot(dir.path(), &filter).unwrap();
         assert_eq!(changes(&now, &later), (vec![], vec!["c.js".into()]));
     }
 }
