@@ -72,7 +72,7 @@ impl Containers for EngineMachine {
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String> {
         let volumes = task.spec.remove_volumes;
         if !volumes && let Ok(found) = self.inner.engine.inspect(id).await {
-            self.save_anonymous_volumes(task, self.anonymous_volumes(&found));
+            self.inner.handover.save(task, &found).await;
         }
         if task.desired <= TaskState::Running
             && let Err(error) = self.inner.engine.keep_log(id)
@@ -117,35 +117,5 @@ impl EngineMachine {
         if is_gone {
             watched.remove(id);
         }
-    }
-
-    /// Remembers the anonymous volumes of a container that is about to be recreated.
-    fn save_anonymous_volumes(&self, task: &Task, volumes: Vec<(String, String)>) {
-        if !volumes.is_empty() {
-            let mut left = self.inner.left.lock().unwrap_or_else(PoisonError::into_inner);
-            left.insert((task.service.clone(), task.slot), volumes);
-        }
-    }
-
-    pub(super) fn saved_anonymous_volumes(&self, task: &Task) -> Vec<(String, String)> {
-        let left = self.inner.left.lock().unwrap_or_else(PoisonError::into_inner);
-        left.get(&(task.service.clone(), task.slot)).cloned().unwrap_or_default()
-    }
-
-    /// Forgets them once a container has them. A creation that fails leaves them to the next one.
-    pub(super) fn forget_anonymous_volumes(&self, task: &Task) {
-        self.inner.left.lock().unwrap_or_else(PoisonError::into_inner).remove(&(task.service.clone(), task.slot));
-    }
-
-    /// Returns where a container's anonymous volumes are mounted, and their names. This includes those that it has taken
-    /// over from its predecessor, which it mounts by name.
-    fn anonymous_volumes(&self, container: &hoist_engine::Container) -> Vec<(String, String)> {
-        let is_inherited = |name: &String| {
-            container.spec.mounts.iter().any(|mount| mount.source.as_ref() == Some(name))
-                && self.inner.engine.volumes().inspect(name).is_ok_and(|volume| volume.anonymous)
-        };
-        let mounts =
-            container.mounts.iter().filter(|mount| mount.anonymous || mount.name.as_ref().is_some_and(is_inherited));
-        mounts.filter_map(|mount| Some((mount.target.clone(), mount.name.clone()?))).collect()
     }
 }

@@ -6,6 +6,7 @@
 //!   definition, as `script` does for the scripts of jobs, and `status` reads the container's state.
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
+//! - `anonymous_volumes` passes a container's anonymous volumes on to its successor.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
 //! - `routes` completes the table of the proxy with what only this node knows.
 //! - `images` finds nodes that have an image, `blobs` those from which to read its layers, and `pull` reports the
@@ -13,6 +14,7 @@
 //! - `secrets` restores secrets after a reboot, `cluster_data` exchanges information about volumes and images with the
 //!   managers, and `collect` removes the logs and images of old tasks.
 
+mod anonymous_volumes;
 mod attach;
 mod blobs;
 mod checkpoint;
@@ -44,7 +46,7 @@ use std::{
 
 use hoist_engine::{Engine, EventSubscription};
 use hoist_proto::{
-    id::{NodeId, ServiceId},
+    id::NodeId,
     label::TASK,
     spec::{ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription, ProxyReport, RouteTable},
     wire::{Inventory, dispatcher_client::DispatcherClient},
@@ -54,6 +56,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Machine, ManagerConnection, NetworkChanges, identity, progress::ProgressPublisher, records::NodeRecords};
+use anonymous_volumes::VolumeHandover;
 use attach::NetworkAttachments;
 pub use images::{ImageNodes, NoImageNodes};
 use resources::NodeResources;
@@ -91,8 +94,7 @@ struct EngineMachineInner {
     program: script::OwnProgram,
     /// Containers whose events tasks wait for, by id.
     watched: Mutex<HashMap<String, Weak<Notify>>>,
-    /// Anonymous volumes of containers that were removed to be recreated, by service and slot.
-    left: Mutex<HashMap<(ServiceId, u32), AnonymousVolumes>>,
+    handover: VolumeHandover,
     described: Mutex<ReportedDevices>,
     releases: Mutex<collect::ReleaseImages>,
     /// Notified when a log or an image may no longer be needed.
@@ -102,9 +104,6 @@ struct EngineMachineInner {
     /// Held during each call about blobs, so that the leader gets them in the order in which they were true.
     blob_calls: tokio::sync::Mutex<()>,
 }
-
-/// Anonymous volumes: where they were mounted, and their names.
-type AnonymousVolumes = Vec<(String, String)>;
 
 /// The devices as last reported to the manager.
 #[derive(Clone, Default)]
@@ -133,10 +132,10 @@ impl EngineMachine {
             volumes_changed: Notify::new(),
             blobs_changed: Notify::new(),
             blob_calls: tokio::sync::Mutex::default(),
+            handover: VolumeHandover::load(config.engine.clone(), &dir),
             dir,
             program: script::OwnProgram::new(),
             watched: Mutex::default(),
-            left: Mutex::default(),
             described: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }

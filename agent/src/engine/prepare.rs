@@ -8,14 +8,16 @@ use hoist_image::{ImageId, Platform, PullOptions, Reference};
 use hoist_proto::{
     label,
     spec::{
-        ContainerSpec, FileContent, FileMount, Mount, MountKind, NetworkAddresses, NetworkAttachment, Probe,
-        PullPolicy, RegistryAuth, Task, TaskState,
+        ContainerSpec, FileContent, FileMount, NetworkAddresses, NetworkAttachment, Probe, PullPolicy, RegistryAuth,
+        Task, TaskState,
     },
 };
 use hoist_toolbox::chain;
 
 use super::{
-    EngineMachine, devices,
+    EngineMachine,
+    anonymous_volumes::take_over,
+    devices,
     labels::{self, SPEC_HASH_LABEL},
     pull::PullProgressReporter,
     resources::has_ipv6,
@@ -43,7 +45,7 @@ impl EngineMachine {
         }
         order.check()?;
         if let Some(id) = self.present(task).await? {
-            self.forget_anonymous_volumes(task);
+            self.inner.handover.forget(task);
             self.restore_secrets_of(&id, task)?;
             return Ok(self.watch(id));
         }
@@ -75,7 +77,7 @@ impl EngineMachine {
         {
             spec.probes.get_or_insert_default().startup.get_or_insert_with(|| Probe::until_listening(port));
         }
-        let left = self.saved_anonymous_volumes(task);
+        let left = self.inner.handover.get(task);
         if !task.spec.renew_anon_volumes && !left.is_empty() {
             let image = self.inner.engine.images().get(&spec.image).await.map_err(|error| chain(&error))?;
             take_over(&mut spec, &image.config.config.volumes, left);
@@ -88,7 +90,7 @@ impl EngineMachine {
         say_where_it_runs(&mut spec, task);
         match self.inner.engine.create(spec).await {
             Ok(created) => {
-                self.forget_anonymous_volumes(task);
+                self.inner.handover.forget(task);
                 for warning in created.warnings {
                     tracing::warn!(task = %task.id, "{warning}");
                 }
@@ -315,44 +317,5 @@ fn say_where_it_runs(spec: &mut ContainerSpec, task: &Task) {
         if !said {
             spec.env.push(format!("{name}={value}"));
         }
-    }
-}
-
-/// Mounts the anonymous volumes of the container that this one replaces, where it would get new ones.
-fn take_over(spec: &mut ContainerSpec, image_volumes: &[String], left: Vec<(String, String)>) {
-    for (target, volume) in left {
-        let is_target = |path: &String| path.trim_matches('/') == target.trim_matches('/');
-        match spec.mounts.iter_mut().find(|mount| is_target(&mount.target)) {
-            Some(mount) if mount.kind == MountKind::Volume && mount.source.is_none() => mount.source = Some(volume),
-            None if image_volumes.iter().any(is_target) => {
-                spec.mounts.push(Mount { kind: MountKind::Volume, source: Some(volume), target, ..Mount::default() });
-            }
-            // The new definition mounts something else at this path, or nothing.
-            _ => {}
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn anonymous_volumes_are_inherited_unless_target_is_mounted() {
-        let mut spec = ContainerSpec {
-            mounts: vec![
-                Mount { target: "/data".into(), ..Mount::default() },
-                Mount { target: "/etc".into(), kind: MountKind::Bind, source: Some("/x".into()), ..Mount::default() },
-            ],
-            ..ContainerSpec::default()
-        };
-        let left = [("/data", "a"), ("/etc", "b"), ("/image", "c"), ("/dropped", "d")];
-        take_over(
-            &mut spec,
-            &["/image/".into()],
-            left.iter().map(|(t, v)| ((*t).to_owned(), (*v).to_owned())).collect(),
-        );
-        let mounts: Vec<_> = spec.mounts.iter().map(|m| (m.target.as_str(), m.source.as_deref())).collect();
-        assert_eq!(mounts, [("/data", Some("a")), ("/etc", Some("/x")), ("/image", Some("c"))]);
     }
 }

@@ -425,6 +425,19 @@ fn anonymous_volumes_survive_repeated_and_failed_recreation() {
 }
 
 #[test]
+fn anonymous_volumes_survive_a_restart_of_the_daemon_between_two_containers() {
+    let mut host = project("services: {db: {IDLE, volumes: [/data]}}");
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["exec", "p-db-1", "touch", "/data/rows"]).ok();
+    host.write("broken.yaml", "services: {db: {runtime: absent}}");
+    assert_ne!(host.hoist(&["compose", "-f", "compose.yaml", "-f", "broken.yaml", "up", "-d"]).code, 0);
+    assert_eq!(host.hoist(&["ps", "-aq"]).ok().trim(), "");
+    host.restart_with(&[]);
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["exec", "p-db-1", "ls", "/data/rows"]).ok();
+}
+
+#[test]
 fn seccomp_profile_is_relative_to_the_project() {
     let host = project("services: {}");
     host.write("part/compose.yaml", "services: {app: {image: busybox, security_opt: [seccomp=./profile.json]}}");
