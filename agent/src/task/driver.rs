@@ -18,6 +18,8 @@ use crate::{Machine, worker::Worker};
 /// The pause before a failed stop or removal is retried; doubled each time.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// How often to look whether a port or an address has become free.
+const PREDECESSOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Drives one task.
 pub(crate) struct TaskDriver {
@@ -156,6 +158,7 @@ impl TaskDriver {
                 NextStep::Again
             }
             TaskState::Ready if task.desired < TaskState::Running => NextStep::Wait,
+            TaskState::Ready if self.waits_for_predecessor(task) => NextStep::Pause(PREDECESSOR_POLL_INTERVAL),
             TaskState::Ready | TaskState::Starting => self.start(task).await,
             TaskState::Running => self.look(task).await,
             // The task has ended, but a user may start its container again.

@@ -6,6 +6,7 @@
 mod checkpoint;
 mod containers;
 mod driver;
+mod predecessors;
 mod reboot;
 #[cfg(test)]
 mod tests;

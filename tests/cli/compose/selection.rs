@@ -136,6 +136,25 @@ fn renamed_service_takes_over_its_port_container_name_or_address() {
 }
 
 #[test]
+fn port_or_address_moves_from_one_running_service_to_another() {
+    for setting in ["ports: ['8080:80']", "networks: {default: {ipv4_address: 10.9.0.9}}"] {
+        for order in ["", "depends_on: [quick]"] {
+            let host = project(&format!(
+                "services:
+  slow: {{image: busybox, command: sleep 1000, stop_grace_period: 1s, {order}}}
+  quick: {{IDLE}}
+networks: {{default: {{ipam: {{config: [{{subnet: 10.9.0.0/24}}]}}}}}}"
+            ));
+            for owner in ["slow", "quick"] {
+                host.write("compose.override.yaml", &format!("services: {{{owner}: {{{setting}}}}}"));
+                host.hoist(&["up", "-d"]).ok();
+            }
+            assert_eq!(states(&host), ["quick running", "slow running"]);
+        }
+    }
+}
+
+#[test]
 fn down_keeps_a_volume_that_the_file_has_renamed_or_made_external() {
     let host = project(
         "services: {db: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {name: '$NAME', external: '${EXTERNAL:-false}'}}",

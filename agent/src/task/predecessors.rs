@@ -1,0 +1,47 @@
+//! Lets a task wait for a host port or an address that another service is giving up.
+
+use std::net::IpAddr;
+
+use hoist_proto::spec::{Protocol, Task, TaskState};
+
+use super::TaskDriver;
+
+/// Something that only one running container on a node can have.
+#[derive(PartialEq)]
+enum Claim<'a> {
+    Port(Protocol, u16),
+    Address { network: &'a str, address: IpAddr },
+}
+
+fn claims(task: &Task) -> impl Iterator<Item = Claim<'_>> {
+    let container = &task.spec.container;
+    let published_here = container.ports.iter().filter(|port| task.mesh().is_none() || !port.is_meshed());
+    let ports = published_here.filter_map(|port| {
+        let (first, last) = port.host_port?;
+        (first == last && first != 0).then_some(Claim::Port(port.protocol, first))
+    });
+    let addresses = container.networks.iter().flat_map(|attachment| {
+        let fixed = [attachment.ipv4.map(IpAddr::V4), attachment.ipv6.map(IpAddr::V6)];
+        fixed.into_iter().flatten().map(|address| Claim::Address { network: &attachment.network, address })
+    });
+    ports.chain(addresses)
+}
+
+impl TaskDriver {
+    /// Returns whether a task that is being stopped still has one of this task's ports or addresses.
+    pub(super) fn waits_for_predecessor(&self, task: &Task) -> bool {
+        let needed: Vec<_> = claims(task).collect();
+        if needed.is_empty() {
+            return false;
+        }
+        let is_running = |other: &Task| {
+            self.worker.reports().get(&other.id).is_some_and(|status| status.state == TaskState::Running)
+        };
+        let known = self.worker.inner.records.lock_state();
+        known.assigned.tasks.values().any(|other| {
+            other.desired > TaskState::Running
+                && claims(other).any(|claim| needed.contains(&claim))
+                && is_running(other)
+        })
+    }
+}
