@@ -48,7 +48,7 @@ impl ContextStore {
                 meta = Some(json::from_slice(&bytes)?);
             } else if let Some(file) = TLS_FILE_NAMES.into_iter().find(|file| path == format!("tls/docker/{file}")) {
                 files.push((file, bytes));
-            } else if !path.ends_with('/') {
+            } else if !path.ends_with('/') && !entry.header().entry_type().is_dir() {
                 return Err(Failure::new(format!("unexpected file {path} in the context archive")));
             }
         }
@@ -79,5 +79,14 @@ mod tests {
         assert_eq!(store.get("near").unwrap().docker().host, "tcp://a:2376");
         assert_eq!(std::fs::read(store.tls_dir("near").join("ca.pem")).unwrap(), b"authority");
         assert!(store.import("x", b"nothing").is_err());
+
+        // Docker also writes the directories, without a slash at the end.
+        let mut directory = tar::Header::new_ustar();
+        directory.set_entry_type(tar::EntryType::Directory);
+        directory.set_path("tls").unwrap();
+        directory.set_size(0);
+        directory.set_cksum();
+        store.import("docker", &[directory.as_bytes(), &archive[..]].concat()).unwrap();
+        assert_eq!(std::fs::read(store.tls_dir("docker").join("ca.pem")).unwrap(), b"authority");
     }
 }
