@@ -160,7 +160,9 @@ impl NetworkCore {
         let mut batch = NetlinkBatch::default();
         match &network.existing {
             None => match deletion {
-                BridgeDeletion::Now => batch.delete_link(name),
+                BridgeDeletion::Now => {
+                    return self.rtnl.remove_link(name).map_err(|source| Error::Netlink { action, source });
+                }
                 BridgeDeletion::WithGroup(group) => batch.set_group(name, group),
             },
             Some(_) if !link.bridge => {}

@@ -307,11 +307,7 @@ impl NetworkCore {
     pub(super) fn remove_tunnel(&mut self, network: &Network) -> Result<(), Error> {
         let name = link_name(network);
         let action = || format!("remove the tunnel {name} of network {}", network.spec.name);
-        if self.rtnl.link(&name).map_err(refused(action()))?.is_some() {
-            let mut batch = NetlinkBatch::default();
-            batch.delete_link(&name);
-            self.rtnl.send(batch).map_err(refused_batch(action()))?;
-        }
+        self.rtnl.remove_link(&name).map_err(|source| Error::Netlink { action: action(), source })?;
         self.drop_unused_secure()
     }
 

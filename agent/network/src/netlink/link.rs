@@ -1,6 +1,9 @@
 //! rtnetlink requests for links.
 
+use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use super::attributes::{AttributeWriter, attributes, find, read_ne32, read_text};
 use super::rtnl::{CREATE_EXCLUSIVE, Rtnl};
@@ -24,6 +27,9 @@ const IFLA_VLAN_ID: u16 = 1;
 const IN6_ADDR_GEN_MODE_NONE: u8 = 1;
 const BR_STATE_DISABLED: u8 = 0;
 const VETH_INFO_PEER: u16 = 1;
+
+/// How often to look whether a link that is being deleted still exists.
+const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A link as the kernel describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,6 +126,26 @@ impl Rtnl {
         self.query(libc::RTM_GETLINK, libc::NLM_F_DUMP, &header(0, 0), &mut |body| links.extend(parse(body)))?;
         Ok(links)
     }
+
+    /// Deletes a link if it exists, and returns once it is gone. The calling thread must be in this socket's namespace.
+    ///
+    /// The kernel removes a link at once, but replies only after it has freed its memory, some 40 ms later. Another
+    /// thread waits for that.
+    pub(crate) fn remove_link(&mut self, name: &str) -> io::Result<()> {
+        let Some(LinkInfo { index, .. }) = self.link(name)? else { return Ok(()) };
+        let (mut socket, mut batch) = (Self::open()?, NetlinkBatch::default());
+        batch.request(libc::RTM_DELLINK, 0, &header(index, 0));
+        let (sender, reply) = mpsc::channel();
+        std::thread::Builder::new().name("remove-link".into()).spawn(move || sender.send(socket.send(batch)))?;
+        loop {
+            match reply.recv_timeout(DELETION_POLL_INTERVAL) {
+                Ok(Err((_, refusal))) if refusal.errno != nix::errno::Errno::ENODEV => return Err(refusal.into()),
+                Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("the deletion was interrupted")),
+                Err(RecvTimeoutError::Timeout) if self.link_at(index)?.is_some() => {}
+                Ok(_) | Err(RecvTimeoutError::Timeout) => return Ok(()),
+            }
+        }
+    }
 }
 
 impl NetlinkBatch {
@@ -137,6 +163,10 @@ impl NetlinkBatch {
         let mut inside = end_message(0, peer);
         put_namespace(&mut inside, namespace);
         let mut body = end_message(0, host);
+        // Each end uses one pair of queues. By default, the kernel creates one for each CPU and removes the others again.
+        for end in [&mut body, &mut inside] {
+            AttributeWriter(end).ne32(libc::IFLA_NUM_TX_QUEUES, 1).ne32(libc::IFLA_NUM_RX_QUEUES, 1);
+        }
         put_kind(&mut body, "veth", &|a| _ = a.bytes(VETH_INFO_PEER, &inside));
         self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }

@@ -66,6 +66,20 @@ fn link_settings_round_trip() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
+fn a_removed_link_frees_its_name_and_routes_at_once() {
+    in_namespace(|rtnl| {
+        for _ in 0..5 {
+            let index = bridge(rtnl);
+            rtnl.remove_link("br0").unwrap();
+            assert!(rtnl.routes().unwrap().iter().all(|route| route.interface != index));
+        }
+        rtnl.remove_link("br0").unwrap();
+        assert_eq!(rtnl.remove_link("lo").unwrap_err().raw_os_error(), Some(libc::EOPNOTSUPP));
+    });
+}
+
+#[test]
+#[ignore = "needs root; tests/run runs it"]
 fn addresses_and_routes_round_trip() {
     in_namespace(|rtnl| {
         let index = bridge(rtnl);
