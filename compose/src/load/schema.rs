@@ -5,8 +5,8 @@
 //! against the form of its own type. The error then names the problem inside the value, instead of saying that no form
 //! matches.
 
-use std::collections::HashMap;
-use std::sync::OnceLock;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use hoist_toolbox::json;
 use regex::Regex;
@@ -77,30 +77,13 @@ fn add(to: &mut Json, from: &Json) {
     }
 }
 
-/// Returns one of the schema's patterns, which are compiled only once.
-fn pattern(text: &str) -> Option<&'static Regex> {
-    static COMPILED_PATTERNS: OnceLock<HashMap<String, Regex>> = OnceLock::new();
-    fn collect(schema: &Json, into: &mut HashMap<String, Regex>) {
-        match schema {
-            Json::Object(map) => {
-                let patterns = map.get("patternProperties").and_then(Json::as_object);
-                for text in patterns.into_iter().flat_map(|patterns| patterns.keys()) {
-                    if let Ok(regex) = Regex::new(text) {
-                        into.insert(text.clone(), regex);
-                    }
-                }
-                map.values().for_each(|value| collect(value, into));
-            }
-            Json::Array(items) => items.iter().for_each(|item| collect(item, into)),
-            _ => {}
-        }
-    }
-    let patterns = COMPILED_PATTERNS.get_or_init(|| {
-        let mut patterns = HashMap::new();
-        collect(schema(), &mut patterns);
-        patterns
-    });
-    patterns.get(text)
+/// Returns whether a key matches one of the schema's patterns. Each is compiled when it is first needed: all of them
+/// together take longer than the rest of loading a small file.
+fn matches_pattern(pattern: &'static str, key: &str) -> bool {
+    static COMPILED_PATTERNS: Mutex<BTreeMap<&str, Option<Regex>>> = Mutex::new(BTreeMap::new());
+    let mut patterns = COMPILED_PATTERNS.lock().unwrap_or_else(PoisonError::into_inner);
+    let regex = patterns.entry(pattern).or_insert_with(|| Regex::new(pattern).ok());
+    regex.as_ref().is_some_and(|regex| regex.is_match(key))
 }
 
 fn resolve(mut schema: &'static Json) -> &'static Json {
@@ -244,7 +227,7 @@ impl SchemaValidator<'_> {
             let by_name = known.and_then(|known| known.get(key));
             let by_pattern = || {
                 patterns.and_then(|patterns| {
-                    patterns.iter().find(|(p, _)| pattern(p).is_some_and(|p| p.is_match(key))).map(|(_, schema)| schema)
+                    patterns.iter().find(|(p, _)| matches_pattern(p, key)).map(|(_, schema)| schema)
                 })
             };
             match by_name.or_else(by_pattern) {

@@ -33,7 +33,7 @@ pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), S
         let tasks = tx.tasks_of(&service.id).filter(|task| task.spec.queue.is_some());
         slots.extend(tasks.map(|task| (ReplicaSlot { service: service.id.clone(), slot: task.slot }, None)));
     }
-    for job in tx.open_jobs().filter(|job| job.spec.replica.is_some()) {
+    for job in tx.open_replica_jobs() {
         slots.extend(job.spec.replica.clone().map(|replica| (replica, Some(job.clone()))));
     }
     for (replica, job) in slots {
@@ -188,7 +188,7 @@ pub(super) fn explain(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         let message = format!("{QUEUED_MESSAGE} as job {}: {}", job.number, job.status.reason);
         (job.status.state == JobState::Pending && *task.status.message != *message).then(|| (task.id.clone(), message))
     };
-    let messages: Vec<_> = tx.open_jobs().filter_map(message).collect();
+    let messages: Vec<_> = tx.open_replica_jobs().filter_map(message).collect();
     messages
         .into_iter()
         .try_for_each(|(id, message)| tx.modify::<Task>(&id, |task| task.status.message = message.into()))

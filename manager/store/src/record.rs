@@ -85,6 +85,7 @@ impl RecordIndex {
 /// and tasks, so searching a whole table would take longer with every job that has ever run.
 pub(crate) mod subset {
     pub(crate) const OPEN_JOBS: &str = "open";
+    pub(crate) const OPEN_REPLICA_JOBS: &str = "open replicas";
     pub(crate) const REMOVED_SERVICES: &str = "removed";
     pub(crate) const QUEUED_SERVICES: &str = "queued";
 }
@@ -221,7 +222,10 @@ records! {
     Config(Config, ConfigId, configs, unique: true, |this| named(&this.name, None)),
     Job(Job, JobId, jobs, unique: false, |this| {
         let mut keys = named(&this.spec.name, None);
-        keys.extend((!this.status.state.is_final()).then_some((RecordIndex::Subset, subset::OPEN_JOBS)));
+        if !this.status.state.is_final() {
+            keys.push((RecordIndex::Subset, subset::OPEN_JOBS));
+            keys.extend(this.spec.replica.is_some().then_some((RecordIndex::Subset, subset::OPEN_REPLICA_JOBS)));
+        }
         keys
     }),
     Queue(Queue, ClusterId, queues, unique: false, |_this| Vec::new()),

@@ -279,6 +279,11 @@ impl Tables {
         self.jobs.by(RecordIndex::Subset, subset::OPEN_JOBS)
     }
 
+    /// Returns those of the open jobs that stand for a replica of a service.
+    pub fn open_replica_jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
+        self.jobs.by(RecordIndex::Subset, subset::OPEN_REPLICA_JOBS)
+    }
+
     /// Returns the services that were removed, but still have a record.
     pub fn removed_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.services.by(RecordIndex::Subset, subset::REMOVED_SERVICES)

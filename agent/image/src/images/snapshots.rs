@@ -192,13 +192,8 @@ impl ImageStore {
         let dir = inner.dirs.container(container_id);
         quota::remove_limit(&dir);
         inner.dirs.discard(&dir)?;
-        let dirs = Arc::clone(&inner.dirs);
         // The name can be reused at once; the caller need not wait until all files are removed.
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = dirs.empty_trash() {
-                tracing::warn!(%error, "cannot remove a container's files");
-            }
-        });
+        Arc::clone(&inner.dirs).empty_trash_in_background();
         // The image may have been removed while the container was still using its layers.
         let state = inner.state.view();
         let orphaned = used.into_iter().any(|base| {

@@ -36,6 +36,8 @@ pub(crate) struct LayerDirs {
     root: PathBuf,
     next: AtomicU64,
     filling: Mutex<HashSet<String>>,
+    /// Held while the trash is emptied in the background: many threads would all walk through the same directories.
+    emptying: tokio::sync::Mutex<()>,
 }
 
 impl LayerDirs {
@@ -60,7 +62,12 @@ impl LayerDirs {
         // Directories in the trash get their names from the same counter.
         let taken = [names(&root.join("l"))?, names(&root.join("trash"))?].concat();
         let highest = taken.iter().filter_map(|n| u64::from_str_radix(n, 36).ok()).max().unwrap_or(0);
-        Ok(LayerDirs { root, next: AtomicU64::new(highest + 1), filling: Mutex::default() })
+        Ok(LayerDirs {
+            root,
+            next: AtomicU64::new(highest + 1),
+            filling: Mutex::default(),
+            emptying: Default::default(),
+        })
     }
 
     /// Makes sure that new directories do not get a name from the records, even if the files for that name are gone.
@@ -174,6 +181,16 @@ impl LayerDirs {
             remove_tree(dir.file().as_fd(), name.as_bytes()).map_err(|e| Error::io("remove", trash.join(&name), e))?;
         }
         Ok(())
+    }
+
+    /// Starts emptying the trash, and only logs a failure.
+    pub(crate) fn empty_trash_in_background(self: Arc<Self>) {
+        tokio::spawn(async move {
+            let (_alone, dirs) = (self.emptying.lock().await, Arc::clone(&self));
+            if let Err(error) = hoist_toolbox::blocking(move || dirs.empty_trash()).await {
+                tracing::warn!(%error, "cannot remove discarded files");
+            }
+        });
     }
 
     /// Gives directories that a layer's archive does not describe the attributes that they have in the layers below.
