@@ -1,11 +1,12 @@
-// Starts and removes containers with nothing but the system calls that any engine needs: the floor for `up` and `down`
-// in benches/scale, which compiles and runs it.
+// Starts and removes containers with nothing but the system calls that any engine needs: the floor for `up`, `down`
+// and jobs in benches/scale, which compiles and runs it.
 //
-//     floor COUNT DIRECTORY      DIRECTORY/image is a root file system with /bin/sleep
+//     floor services COUNT DIRECTORY      prints the seconds for starting all containers, and for removing them
+//     floor jobs COUNT DIRECTORY          prints the seconds for running containers that exit at once, one for each CPU
 //
-// Prints the seconds for starting and for removing. Each container has a cgroup, an overlay as its root, /proc, /dev and
-// /sys, its own namespaces, and a veth with an address on one bridge. There is no record, log, name server, firewall or
-// seccomp filter.
+// DIRECTORY/image is a root file system with /bin/sleep. Each container has a cgroup, an overlay as its root, /proc, /dev
+// and /sys, its own namespaces, and a veth with an address on one bridge. There is no record, log, name server, firewall
+// or seccomp filter.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <err.h>
@@ -93,10 +94,16 @@ static void disable_ipv6(void) {
     if (access(setting, F_OK) == 0) write_file(setting, "1");
 }
 
+static void use_one_queue(struct request *request) {
+    attribute(request, IFLA_NUM_TX_QUEUES, &(uint32_t){1}, 4);
+    attribute(request, IFLA_NUM_RX_QUEUES, &(uint32_t){1}, 4);
+}
+
 static void connect_to_bridge(int number) {
     char *name = TEXT("veth%d", number);
     struct request pair = link_request(RTM_NEWLINK, NLM_F_CREATE, name, IFF_UP);
     attribute(&pair, IFLA_MASTER, &bridge, sizeof bridge);
+    use_one_queue(&pair);
     struct rtattr *info = attribute(&pair, IFLA_LINKINFO, "", 0);
     attribute(&pair, IFLA_INFO_KIND, "veth", 5);
     struct rtattr *data = attribute(&pair, IFLA_INFO_DATA, "", 0);
@@ -106,6 +113,7 @@ static void connect_to_bridge(int number) {
     int own = CHECK(open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC));
     attribute(&pair, IFLA_IFNAME, "eth0", 5);
     attribute(&pair, IFLA_NET_NS_FD, &own, sizeof own);
+    use_one_queue(&pair);
     end_nest(&pair, peer);
     end_nest(&pair, data);
     end_nest(&pair, info);
@@ -121,6 +129,8 @@ static void connect_to_bridge(int number) {
     submit(address);
 }
 
+static int runs_jobs, workers;
+
 static void become_container(int number) {
     CHECK(prctl(PR_SET_PDEATHSIG, SIGKILL));
     for (int i = 0; i < hierarchies; i++) {
@@ -135,7 +145,7 @@ static void become_container(int number) {
     CHECK(mkdir(TEXT("containers/%d", number), 0755));
     CHECK(chdir(TEXT("containers/%d", number)));
     CHECK(mkdir("upper", 0755) | mkdir("work", 0755) | mkdir("root", 0755));
-    CHECK(mount("overlay", "root", "overlay", 0, "lowerdir=../../image,upperdir=upper,workdir=work"));
+    CHECK(mount("overlay", "root", "overlay", 0, TEXT("lowerdir=../../image,upperdir=upper,workdir=work%s", runs_jobs ? ",volatile" : "")));
     CHECK(chdir("root"));
     CHECK(mkdir("proc", 0755) | mkdir("dev", 0755) | mkdir("sys", 0755));
     CHECK(mount("proc", "proc", "proc", 0, NULL));
@@ -143,7 +153,7 @@ static void become_container(int number) {
     CHECK(mount("sysfs", "sys", "sysfs", MS_RDONLY, NULL));
     CHECK(syscall(SYS_pivot_root, ".", "."));
     CHECK(umount2(".", MNT_DETACH));
-    CHECK(execl("/bin/sleep", "sleep", "3600", NULL));
+    CHECK(execl("/bin/sleep", "sleep", runs_jobs ? "0" : "3600", NULL));
 }
 
 static pid_t start(int number) {
@@ -162,22 +172,31 @@ static int remove_entry(const char *path, const struct stat *status, int kind, s
     return remove(path);
 }
 
-static void destroy(int number, pid_t child) {
+static void reap(int number, pid_t child, int expected_status) {
     int status;
-    CHECK(kill(child, SIGKILL));
     CHECK(waitpid(child, &status, 0));
-    if (!WIFSIGNALED(status)) errx(1, "container %d did not start", number);
+    if (status != expected_status) errx(1, "container %d did not start", number);
     for (int i = 0; i < hierarchies; i++) CHECK(rmdir(TEXT("%s/%d", cgroup_parents[i], number)));
+}
+
+static void destroy(int number, pid_t child) {
+    if (!runs_jobs) {
+        CHECK(kill(child, SIGKILL));
+        reap(number, child, SIGKILL);
+    }
     CHECK(nftw(TEXT("containers/%d", number), remove_entry, 8, FTW_DEPTH | FTW_PHYS));
 }
 
 // Starts its share of the containers, says so by closing `started`, and removes them when `go` is closed.
 static void work(int first, int count, int started, int go) {
     pid_t *children = calloc(count, sizeof *children);
-    for (int number = first; number < count; number += WORKERS) children[number] = start(number);
+    for (int number = first; number < count; number += workers) {
+        children[number] = start(number);
+        if (runs_jobs) reap(number, children[number], 0);
+    }
     close(started);
     CHECK(read(go, &(char){0}, 1));
-    for (int number = first; number < count; number += WORKERS) destroy(number, children[number]);
+    for (int number = first; number < count; number += workers) destroy(number, children[number]);
     exit(0);
 }
 
@@ -201,8 +220,10 @@ static double now(void) {
 }
 
 int main(int argc, char **argv) {
-    if (argc != 3) errx(2, "usage: floor COUNT DIRECTORY");
-    CHECK(chdir(argv[2]));
+    if (argc != 4) errx(2, "usage: floor services|jobs COUNT DIRECTORY");
+    runs_jobs = strcmp(argv[1], "jobs") == 0;
+    workers = runs_jobs ? sysconf(_SC_NPROCESSORS_ONLN) : WORKERS;
+    CHECK(chdir(argv[3]));
     CHECK(unshare(CLONE_NEWNET | CLONE_NEWNS));
     CHECK(mount(NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL));
     host_namespace = CHECK(open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC));
@@ -219,10 +240,10 @@ int main(int argc, char **argv) {
     end_nest(&add, info);
     submit(add);
     bridge = if_nametoindex("bridge");
-    for (int worker = 0; worker < WORKERS; worker++) {
+    for (int worker = 0; worker < workers; worker++) {
         if (CHECK(fork()) > 0) continue;
         close(go[1]);
-        work(worker, atoi(argv[1]), started[1], go[0]);
+        work(worker, atoi(argv[2]), started[1], go[0]);
     }
     close(started[1]);
     CHECK(read(started[0], &(char){0}, 1));
@@ -231,7 +252,8 @@ int main(int argc, char **argv) {
     close(go[1]);
     for (int status; wait(&status) > 0;) failed |= status;
     submit(link_request(RTM_DELLINK, 0, "bridge", 0));
-    printf("%.3f %.3f\n", up - began, now() - up);
+    printf("%.3f\n", up - began);
+    if (!runs_jobs) printf("%.3f\n", now() - up);
     for (int i = 0; i < hierarchies; i++) CHECK(rmdir(cgroup_parents[i]));
     CHECK(rmdir("containers"));
     return failed != 0;
