@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     pin::Pin,
     task::{Context, Poll},
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use futures_util::Stream;
@@ -25,6 +25,8 @@ use crate::{
 
 /// The maximum number of simultaneous handshakes.
 const MAX_PENDING_HANDSHAKES: usize = 256;
+/// After this long, a handshake counts as stalled and gives way to any new one.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// A port that is bound, but not served yet.
 #[derive(Debug)]
@@ -78,31 +80,44 @@ impl NodeListener {
 #[derive(Default)]
 struct PendingHandshakes {
     tasks: JoinSet<()>,
-    /// The addresses and tasks of the pending handshakes, oldest first.
-    from: VecDeque<(IpAddr, AbortHandle)>,
+    /// The oldest first.
+    from: VecDeque<PendingHandshake>,
+}
+
+struct PendingHandshake {
+    address: IpAddr,
+    began: Instant,
+    task: AbortHandle,
 }
 
 impl PendingHandshakes {
-    /// Starts a handshake. If there are too many, the oldest one from the address with the most of them is aborted, so
-    /// that a machine that opens connections and sends nothing cannot lock out others.
+    /// Starts a handshake, or closes its connection if there is no room; a node then tries again.
     fn begin(&mut self, address: IpAddr, handshake: impl Future<Output = ()> + Send + 'static) {
         if self.from.len() >= MAX_PENDING_HANDSHAKES {
-            let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-            self.from.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
-            let busiest = counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
-            let oldest = self.from.iter().position(|(address, _)| Some(*address) == busiest);
-            if let Some((_, task)) = oldest.and_then(|at| self.from.remove(at)) {
-                task.abort();
-            }
+            let Some(displaced) = self.displaced_by(address).and_then(|at| self.from.remove(at)) else { return };
+            displaced.task.abort();
         }
         let task = self.tasks.spawn(handshake);
-        self.from.push_back((address, task));
+        self.from.push_back(PendingHandshake { address, began: Instant::now(), task });
+    }
+
+    /// Returns the position of the handshake that gives way to a new one: the oldest from the address with the most, so
+    /// that a machine that opens connections and sends nothing cannot lock out others.
+    ///
+    /// Among equals, only a stalled one does. When thousands of nodes turn to a new leader at once, each would otherwise
+    /// be displaced before it has finished.
+    fn displaced_by(&self, address: IpAddr) -> Option<usize> {
+        let mut counts = HashMap::from([(address, 1_usize)]);
+        self.from.iter().for_each(|pending| *counts.entry(pending.address).or_default() += 1);
+        let most = *counts.values().max()?;
+        let oldest = self.from.iter().position(|pending| counts[&pending.address] == most)?;
+        (counts[&address] < most || self.from[oldest].began.elapsed() >= STALLED_AFTER).then_some(oldest)
     }
 
     /// Waits until any handshake has ended.
     async fn ended(&mut self) {
         self.tasks.join_next().await;
-        self.from.retain(|(_, task)| !task.is_finished());
+        self.from.retain(|pending| !pending.task.is_finished());
     }
 }
 
@@ -203,5 +218,18 @@ mod tests {
         assert!(!first.is_closed() && !last.is_closed() && theirs.iter().all(|seen| !seen.is_closed()));
         handshakes.ended().await;
         assert_eq!(handshakes.from.len(), MAX_PENDING_HANDSHAKES);
+    }
+
+    #[tokio::test]
+    async fn a_crowd_displaces_only_stalled_handshakes() {
+        for machines in [1, 1000] {
+            let address = |number: usize| IpAddr::from(u32::try_from(number % machines).unwrap().to_be_bytes());
+            let mut handshakes = PendingHandshakes::default();
+            (0..MAX_PENDING_HANDSHAKES).for_each(|number| handshakes.begin(address(number), std::future::pending()));
+            let newcomer = address(MAX_PENDING_HANDSHAKES);
+            assert_eq!(handshakes.displaced_by(newcomer), None);
+            handshakes.from[0].began -= STALLED_AFTER;
+            assert_eq!(handshakes.displaced_by(newcomer), Some(0));
+        }
     }
 }
