@@ -48,7 +48,7 @@ pub(crate) fn plan(
 ) -> Result<Vec<IpamPool>, String> {
     let cluster = tables.cluster().ok_or("there is no cluster")?;
     if !spec.enable_ipv4 && !spec.enable_ipv6 {
-        return Err("IPv4 and IPv6 are both disabled".into());
+        return Err("IPv4 cannot be disabled in a Swarm scoped network without IPv6".into());
     }
     let taken = taken(tables, of);
     let mut pools = Vec::new();
@@ -80,8 +80,9 @@ pub(crate) fn plan(
                 }
                 if mesh && !v6 {
                     // Every node and every task with a published port is on the mesh's network, so it gets a large
-                    // subnet, far from the others.
-                    size = size.min(16);
+                    // subnet, far from the others. It takes at most a quarter of a pool, to leave room for them.
+                    let quarter = bases.iter().map(|base| base.prefix_len() + 2).max().unwrap_or_default();
+                    size = size.min(quarter.max(16));
                 }
                 // `0.0.0.0/24` requests any subnet of that size.
                 if let Some(wanted) = given.map(|(_, subnet)| subnet.prefix_len()).filter(|size| *size > 0) {
