@@ -1,7 +1,7 @@
 //! Ensures that images, external networks and external volumes exist on the machine before containers are created or
 //! replaced.
 
-use std::{future::Future, pin::Pin};
+use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
@@ -63,7 +63,22 @@ pub trait ImageSource: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
-    /// Whether this machine has a network or a volume of that name; `None` when that is not known.
+    /// Returns how long ago an image on this machine was last given a name.
+    fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {
+        let _ = image;
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns how many networks each of a project's containers on this machine has, by id.
+    fn network_counts<'a>(
+        &'a self,
+        project: &'a str,
+    ) -> Pin<Box<dyn Future<Output = BTreeMap<String, usize>> + Send + 'a>> {
+        let _ = project;
+        Box::pin(std::future::ready(BTreeMap::new()))
+    }
+
+    /// Whether this machine has a network, a volume or a container of that name; `None` when that is not known.
     fn has<'a>(&'a self, kind: ResourceKind, name: &'a str) -> Pin<Box<dyn Future<Output = Option<bool>> + Send + 'a>> {
         let _ = (kind, name);
         Box::pin(std::future::ready(None))

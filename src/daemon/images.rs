@@ -1,16 +1,20 @@
 //! This machine's images, for the control plane.
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     pin::Pin,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use hoist_engine::{ContainerListOptions, Engine};
 use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullOptions, Reference};
 use hoist_manager::control::{ImageSource, RequiredImage};
 use hoist_proto::{
+    clock::Timestamp,
     id::NodeId,
+    label::PROJECT,
     spec::{ProjectEvent, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
@@ -143,10 +147,29 @@ impl ImageSource for LocalImages {
         Box::pin(async move { self.member.get()?.resolve_task_image(image, at).await })
     }
 
+    fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {
+        Box::pin(async move {
+            let tagged = self.engine.images().get(image).await.ok()?.last_tagged?;
+            Timestamp::now().duration_since(tagged).try_into().ok()
+        })
+    }
+
+    fn network_counts<'a>(
+        &'a self,
+        project: &'a str,
+    ) -> Pin<Box<dyn Future<Output = BTreeMap<String, usize>> + Send + 'a>> {
+        Box::pin(async move {
+            let options = ContainerListOptions { all: true, labels: vec![format!("{PROJECT}={project}")] };
+            let containers = self.engine.list(options).await.unwrap_or_default();
+            containers.iter().map(|container| (container.id.to_string(), container.spec.networks.len())).collect()
+        })
+    }
+
     fn has<'a>(&'a self, kind: ResourceKind, name: &'a str) -> Pin<Box<dyn Future<Output = Option<bool>> + Send + 'a>> {
         Box::pin(async move {
             match kind {
                 ResourceKind::Network => Some(self.engine.networks().inspect(name).await.is_ok()),
+                ResourceKind::Container => Some(self.engine.inspect(name).await.is_ok_and(|found| found.name == name)),
                 ResourceKind::Volume => {
                     let (volumes, name) = (self.engine.volumes().clone(), name.to_owned());
                     tokio::task::spawn_blocking(move || volumes.inspect(&name).is_ok()).await.ok()

@@ -1,6 +1,7 @@
 //! `hoist compose` as users type it, and projects that are started repeatedly.
 
 mod as_docker;
+mod changes;
 mod images;
 mod selection;
 

@@ -13,6 +13,7 @@ use hoist_engine::{Container, Engine};
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, Task};
 use hoist_toolbox::{blocking, json};
 
+use super::labels;
 use crate::identity;
 
 /// Anonymous volumes: where they were mounted, and their names.
@@ -56,7 +57,10 @@ impl VolumeHandover {
         if volumes.is_empty() {
             return;
         }
-        let (path, bytes) = (self.path(task), serde_json::to_vec(&volumes).expect("strings are valid JSON"));
+        // The task may remove the container of another service, whose `container_name` it takes over.
+        let owner = labels::service_and_slot(&container.spec.labels).filter(|(service, _)| !service.contains('/'));
+        let path = owner.map_or_else(|| self.path(task), |(service, slot)| self.slot_path(service, slot));
+        let bytes = serde_json::to_vec(&volumes).expect("strings are valid JSON");
         self.waiting().insert(path.clone(), volumes);
         // Removing containers must work on a full disk.
         if let Err(error) = blocking(move || identity::write(&path, &bytes)).await {
@@ -84,7 +88,11 @@ impl VolumeHandover {
     }
 
     fn path(&self, task: &Task) -> PathBuf {
-        self.dir.join(format!("{}.{}.json", task.service, task.slot))
+        self.slot_path(task.service.as_str(), task.slot)
+    }
+
+    fn slot_path(&self, service: &str, slot: u32) -> PathBuf {
+        self.dir.join(format!("{service}.{slot}.json"))
     }
 
     fn waiting(&self) -> MutexGuard<'_, HashMap<PathBuf, AnonymousVolumes>> {

@@ -56,7 +56,17 @@ impl From<ControlError> for ApiError {
 
 /// `GET /hoist/v1/projects`.
 pub async fn list(With(state): With<ApiState>) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
-    Ok(Json(state.control()?.projects()))
+    let mut projects = state.control()?.projects();
+    if !state.member.is_active() {
+        // The tasks of a stopped service do not show that its containers were started by hand.
+        let mut counts = containers::count_states(&state).await?;
+        for project in &mut projects {
+            if let Some(states) = counts.remove(&project.name) {
+                project.states = states;
+            }
+        }
+    }
+    Ok(Json(projects))
 }
 
 /// `GET /hoist/v1/projects/{name}`.

@@ -93,7 +93,7 @@ fn pull(service: &Service) -> PullPolicy {
     match service.pull_policy() {
         None | Some(model::PullPolicy::Missing | model::PullPolicy::Build) => PullPolicy::Missing,
         Some(model::PullPolicy::Never) => PullPolicy::Never,
-        // Checking the registry on every start satisfies any refresh interval.
+        // The manager skips the pull of an image that is younger than the refresh interval.
         Some(model::PullPolicy::Always | model::PullPolicy::Refresh(_)) => PullPolicy::Always,
     }
 }

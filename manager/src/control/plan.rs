@@ -71,12 +71,14 @@ pub(crate) struct PlanningFacts {
     pub(crate) inputs: Option<ProjectInputs>,
     /// The paths of the secrets and configs whose files this node has, by reference (`secret:KEY`, `config:KEY`).
     pub(crate) file_sources: BTreeMap<String, String>,
-    /// External networks and volumes that this node does not have; `None` if that could not be determined.
+    /// The networks, volumes and named containers that this node does not have; `None` if that could not be determined.
     pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
+    /// How many networks each of the project's containers on this node has, by id.
+    pub(crate) network_counts: BTreeMap<String, usize>,
 }
 
 impl PlanningFacts {
-    /// Returns whether the node that received the request is known to lack the network or volume.
+    /// Returns whether the node that received the request is known to lack the object.
     pub(crate) fn lacks(&self, kind: ResourceKind, name: &str) -> bool {
         self.missing.as_ref().is_some_and(|missing| missing.contains(&(kind, name.to_owned())))
     }

@@ -1,6 +1,6 @@
 //! Checks whether a service's dependency conditions are met.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use hoist_proto::spec::{
     DependencyCondition, HealthState, Service, ServiceDependency, ServiceLifecycle, ServiceMode, Task, TaskState,
@@ -19,16 +19,16 @@ pub(crate) enum DependencyState {
     Failed(String),
 }
 
-/// Returns the newest task of each slot.
+/// Returns the newest task of each slot. One that was told to stop does not count: how it ended says nothing about its
+/// successor, which may not exist yet.
 fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
     let mut newest: BTreeMap<(u32, Option<&str>), &Task> = BTreeMap::new();
+    let wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
     // A global service does not count on nodes that are down.
-    for task in tables.tasks_of(&service.id).filter(|task| task.slot != 0 || !is_unreachable(tables, task)) {
+    for task in wanted.filter(|task| task.slot != 0 || !is_unreachable(tables, task)) {
         let key = (task.slot, (task.slot == 0).then(|| task.node.as_ref().map_or("", |n| n.as_str())));
         let slot = newest.entry(key).or_insert(task);
-        if (task.desired <= TaskState::Running, task.meta.created, task.meta.version)
-            > (slot.desired <= TaskState::Running, slot.meta.created, slot.meta.version)
-        {
+        if (task.meta.created, task.meta.version) > (slot.meta.created, slot.meta.version) {
             *slot = task;
         }
     }
@@ -166,5 +166,17 @@ pub(crate) fn stops_after_others(tables: &Tables, service: &Service) -> bool {
         other.id != service.id
             && matches!(other.spec.lifecycle, ServiceLifecycle::Stopped | ServiceLifecycle::Removed)
             && tables.tasks_of(&other.id).any(|task| may_be_running(tables, task) && !is_lost(tables, task))
+            // Services from different versions of a file can form a cycle, as after `up --no-deps`.
+            && !depends_on(tables, service, &other.spec.name)
     })
+}
+
+/// Returns whether a service depends on the one with this name, directly or not.
+fn depends_on(tables: &Tables, service: &Service, name: &str) -> bool {
+    let (mut pending, mut seen) = (vec![service], HashSet::new());
+    while let Some(service) = pending.pop() {
+        let new = service.spec.depends_on.iter().filter(|dependency| seen.insert(dependency.service.as_str()));
+        pending.extend(new.filter_map(|dependency| tables.services().named(&dependency.service)).map(AsRef::as_ref));
+    }
+    seen.contains(name)
 }

@@ -123,6 +123,9 @@ pub struct DownOptions {
     /// The names that the file gives these volumes, without the external ones. Other volumes of the same keys are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_names: Option<Vec<String>>,
+    /// The names of the networks that the file declares as external. They are kept, even if the project has created them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub external_networks: Vec<String>,
     pub images: Option<ImageRemoval>,
     /// The images that `images` selects according to the file. They are removed even if their services do not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]

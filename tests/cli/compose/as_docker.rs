@@ -12,8 +12,12 @@ const IDLE: &str = "image: busybox, command: sleep 1000, stop_grace_period: 0s";
 pub(super) fn project(text: &str) -> TestHost {
     let host = TestHost::new();
     host.busybox();
-    host.write("compose.yaml", &format!("name: p\n{}", text.replace("IDLE", IDLE)));
+    write_project(&host, text);
     host
+}
+
+pub(super) fn write_project(host: &TestHost, text: &str) {
+    host.write("compose.yaml", &format!("name: p\n{}", text.replace("IDLE", IDLE)));
 }
 
 fn config(host: &TestHost) -> Value {

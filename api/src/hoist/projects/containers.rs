@@ -15,7 +15,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future::join_all};
-use hoist_engine::{ContainerListOptions, ContainerStatus};
+use hoist_engine::{ContainerListOptions, ContainerStatus, HealthStatus};
 use hoist_proto::{
     id::NodeId,
     label::{self, PROJECT},
@@ -81,6 +81,26 @@ pub async fn list(
     }
     add_mesh(&state, &mut listed.containers);
     Ok(Json(listed))
+}
+
+/// Counts the containers of tasks on this node, by project and state.
+pub(super) async fn count_states(state: &ApiState) -> Result<BTreeMap<String, BTreeMap<String, u32>>, ApiError> {
+    let options = ContainerListOptions { all: true, labels: vec![PROJECT.to_owned(), label::TASK.to_owned()] };
+    let mut counts = BTreeMap::<String, BTreeMap<String, u32>>::new();
+    for container in state.engine.list(options).await? {
+        let Some(project) = container.spec.labels.get(PROJECT) else { continue };
+        let health = container.state.health.as_ref().map(|health| health.status);
+        let word = match container.state.status {
+            ContainerStatus::Created => "created",
+            ContainerStatus::Running if health == Some(HealthStatus::Unhealthy) => "unhealthy",
+            ContainerStatus::Running => "running",
+            ContainerStatus::Paused => "paused",
+            ContainerStatus::Restarting => "restarting",
+            ContainerStatus::Exited | ContainerStatus::Removing | ContainerStatus::Dead => "exited",
+        };
+        *counts.entry(project.clone()).or_default().entry(word.to_owned()).or_default() += 1;
+    }
+    Ok(counts)
 }
 
 /// Returns this node, and the others that have tasks of the project. Returns `None` if only this node's containers are

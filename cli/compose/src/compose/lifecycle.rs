@@ -41,6 +41,7 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
         inactive: known.inactive(),
         volumes_in_use: known.project.as_ref().map(|project| project.volumes.keys().cloned().collect()),
         volume_names: known.project.as_ref().map(own_volume_names),
+        external_networks: known.project.as_ref().map(external_network_names).unwrap_or_default(),
         images: down.rmi.map(|which| match which {
             RmiChoice::All => ImageRemoval::All,
             RmiChoice::Local => ImageRemoval::Local,
@@ -382,6 +383,10 @@ pub async fn change(
 
 fn own_volume_names(project: &Project) -> Vec<String> {
     project.volumes.values().filter(|volume| !volume.external).map(|volume| volume.name.clone()).collect()
+}
+
+fn external_network_names(project: &Project) -> Vec<String> {
+    project.networks.values().filter(|network| network.external).map(|network| network.name.clone()).collect()
 }
 
 fn all_services(project: &Project) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, credentials, failure::Failure};
 use hoist_cli_engine::project_events;
-use hoist_compose::model::{DependencySelection, Project};
+use hoist_compose::model::{DependencySelection, MountKind, Project};
 use hoist_convert::{own_paths, project_inputs, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
 use hoist_toolbox::json;
@@ -236,7 +236,8 @@ fn credentials_of(context: &Context, project: &Project) -> Result<BTreeMap<Strin
     let mut by_image = BTreeMap::new();
     for service in project.services.values() {
         let steps = service.pre_start.iter().filter_map(|step| step.image.clone());
-        for image in steps.chain([project.image_of(service)]) {
+        let mounts = service.volumes.iter().filter(|mount| mount.kind == MountKind::Image);
+        for image in steps.chain(mounts.filter_map(|mount| mount.source.clone())).chain([project.image_of(service)]) {
             let registry = credentials::registry_of(&image).to_owned();
             if !by_registry.contains_key(&registry) {
                 by_registry.insert(registry.clone(), credentials::header_for(context, &image)?);

@@ -117,7 +117,8 @@ fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
 /// Marks the project's objects for removal, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<PendingRemovals, ControlError> {
     let mut going = PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() };
-    let networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
+    let mut networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
+    networks.retain(|network| !options.external_networks.contains(&network.spec.name));
     let volumes: Vec<_> = tx.volumes().by(RecordIndex::Project, project).cloned().collect();
     // A service in the file need not have been created.
     let is_absent = |name: &String| {

@@ -1,9 +1,12 @@
 //! Reads and fetches everything that a project's plan needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
-use hoist_compose::model::{DependencySelection, Project};
+use hoist_compose::model::{self, DependencySelection, Project};
 use hoist_convert::{
     ConversionInputs, DesiredProject, convert, local_file_sources, needed_files, pre_start, read_secret_file,
 };
@@ -28,7 +31,8 @@ pub(super) struct PreparedUpRequest {
     credentials: BTreeMap<String, String>,
     /// The images of services with a build section. If one exists, a registry need not have it.
     buildable: BTreeSet<String>,
-    /// The images that no pull may replace: those just built, and those whose default name refers to no registry.
+    /// The images that no pull may replace: those just built or recent enough, and those whose default name refers to no
+    /// registry.
     local: BTreeSet<String>,
 }
 
@@ -76,6 +80,7 @@ impl ControlApi {
             sent_files: request.sent_files,
             inputs: request.inputs,
             file_sources: local_file_sources(&project, &inputs).await,
+            network_counts: self.inner.images.network_counts(name).await,
             ..PlanningFacts::default()
         };
         for service in project.services.values() {
@@ -108,8 +113,32 @@ impl ControlApi {
         let builds = || project.services.values().filter(|service| service.build.is_some());
         let buildable = builds().map(|service| project.image_of(service)).collect();
         let unnamed = builds().filter(|service| service.image.is_none()).map(|service| project.image_of(service));
-        let local = unnamed.chain(options.to_be_built.iter().cloned()).collect();
+        let mut local: BTreeSet<_> = unnamed.chain(options.to_be_built.iter().cloned()).collect();
+        if options.pull.is_none() {
+            local.extend(self.recent_images(&project).await);
+        }
         Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials, buildable, local })
+    }
+
+    /// Returns the images that are younger than the intervals of their pull policies, such as `weekly`.
+    async fn recent_images(&self, project: &Project) -> Vec<String> {
+        let mut max_ages: BTreeMap<String, Duration> = BTreeMap::new();
+        for service in project.services.values() {
+            let max_age = match service.pull_policy() {
+                Some(model::PullPolicy::Refresh(interval)) => interval.as_std(),
+                Some(model::PullPolicy::Always) => Duration::ZERO,
+                _ => continue,
+            };
+            let shortest = max_ages.entry(project.image_of(service)).or_insert(max_age);
+            *shortest = max_age.min(*shortest);
+        }
+        let mut recent = Vec::new();
+        for (image, max_age) in max_ages {
+            if self.inner.images.age(&image).await.is_some_and(|age| age < max_age) {
+                recent.push(image);
+            }
+        }
+        recent
     }
 
     /// Looks up the ports of the images whose routes name none.
@@ -150,13 +179,17 @@ impl ControlApi {
         }
     }
 
-    /// Returns the external networks and volumes that are not on this machine; `None` when that cannot be determined.
+    /// Returns the external networks, the volumes and the containers with a `container_name` that are not on this
+    /// machine; `None` when that cannot be determined.
     async fn missing(&self, desired: &DesiredProject) -> Option<BTreeSet<(ResourceKind, String)>> {
         let networks = desired.networks.iter().filter(|one| one.external).map(|one| &one.spec.name);
-        let volumes = desired.volumes.iter().filter(|one| one.external).map(|one| &one.spec.name);
-        let all = networks.map(|name| (ResourceKind::Network, name));
+        let volumes = desired.volumes.iter().map(|one| &one.spec.name);
+        let containers = desired.services.iter().filter_map(|one| one.spec.compose.as_ref()?.container_name.as_ref());
+        let mut all: Vec<_> = networks.map(|name| (ResourceKind::Network, name)).collect();
+        all.extend(volumes.map(|name| (ResourceKind::Volume, name)));
+        all.extend(containers.map(|name| (ResourceKind::Container, name)));
         let mut missing = BTreeSet::new();
-        for (kind, name) in all.chain(volumes.map(|name| (ResourceKind::Volume, name))) {
+        for (kind, name) in all {
             if !self.inner.images.has(kind, name).await? {
                 missing.insert((kind, name.clone()));
             }

@@ -3,7 +3,10 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
-use hoist_proto::spec::{NetworkMode, PortSpec, Protocol, Service, ServiceLifecycle, ServiceMode, ServiceSpec};
+use hoist_proto::spec::{
+    DependencyCondition, NetworkMode, PortSpec, Protocol, ResourceKind, Service, ServiceLifecycle, ServiceMode,
+    ServiceSpec,
+};
 use hoist_store::Tables;
 
 use super::{PreparedPlan, ProjectPlanner};
@@ -65,7 +68,11 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     for wanted in &desired.services {
         for rival in others.rivals(&wanted.spec) {
             let other = others.services[rival];
-            let both_publish = publishes(&wanted.spec) && publishes(other) && !has_released_ports(tables, other);
+            let has_exited = has_exited(tables, other);
+            if has_exited && has_released_name(planner, other, &wanted.spec) {
+                continue;
+            }
+            let both_publish = publishes(&wanted.spec) && publishes(other) && !has_exited;
             clash(&wanted.key, &wanted.spec, other, both_publish, &mut problems);
         }
         let origin = tables.services().named(&wanted.spec.name).and_then(|there| there.spec.compose.as_ref());
@@ -80,7 +87,8 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     for (place, one) in desired.services.iter().enumerate() {
         for rival in own.rivals(&one.spec).range(place + 1..) {
             let other = own.services[*rival];
-            clash(&one.key, &one.spec, other, publishes(&one.spec) && publishes(other), &mut problems);
+            let take_turns = !is_cluster(tables) && (runs_after(&one.spec, other) || runs_after(other, &one.spec));
+            clash(&one.key, &one.spec, other, publishes(&one.spec) && publishes(other) && !take_turns, &mut problems);
         }
     }
     for name in planner.options.scale.keys() {
@@ -119,10 +127,27 @@ fn publishes_ports(tables: &Tables, spec: &ServiceSpec) -> bool {
 }
 
 /// Returns whether all containers of a stored service on a single machine have exited.
-fn has_released_ports(tables: &Tables, spec: &ServiceSpec) -> bool {
+fn has_exited(tables: &Tables, spec: &ServiceSpec) -> bool {
     let service = tables.services().named(&spec.name);
     let mut tasks = service.into_iter().flat_map(|service| tables.tasks_of(&service.id)).peekable();
     !is_cluster(tables) && tasks.peek().is_some() && tasks.all(|task| task.status.state.is_final())
+}
+
+/// Returns whether the container of another project's service was removed by hand: nothing has its name now, or `wanted`
+/// has taken it before. The engine has the last word.
+fn has_released_name(planner: &ProjectPlanner<'_>, other: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    let Some(name) = container_name(other) else { return false };
+    let stored = planner.tables.services().named(&wanted.name);
+    other.compose.as_ref().is_some_and(|origin| origin.project != planner.desired.project)
+        && (planner.known.lacks(ResourceKind::Container, name)
+            || stored.is_some_and(|stored| container_name(&stored.spec) == Some(name)))
+}
+
+/// Returns whether `later` starts only when `earlier` has completed.
+fn runs_after(later: &ServiceSpec, earlier: &ServiceSpec) -> bool {
+    later.depends_on.iter().any(|dependency| {
+        dependency.service == earlier.name && dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+    })
 }
 
 fn fixed_addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {

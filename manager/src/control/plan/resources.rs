@@ -8,7 +8,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         BackupPolicy, ClusterNetwork, ClusterVolume, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind,
-        VolumeSpec,
+        Task, VolumeSpec,
     },
 };
 
@@ -147,6 +147,15 @@ fn is_template(name: &str) -> bool {
     name.contains("{{")
 }
 
+/// Returns whether no node is known to have the volume of this record, and no task is about to create it.
+fn was_removed(planner: &ProjectPlanner<'_>, volume: &ClusterVolume) -> bool {
+    let is_user = |task: &Task| task.spec.volumes.contains(&volume.id) && !task.status.state.is_final();
+    planner.known.lacks(ResourceKind::Volume, &volume.spec.name)
+        && !is_template(&volume.spec.name)
+        && volume.nodes.iter().all(|node| planner.known.asked.as_ref() == Some(node))
+        && !planner.tables.tasks().iter().any(|task| is_user(task))
+}
+
 /// Plans the volumes. A volume whose definition changed is kept, so that its data is not lost.
 pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
     let mut ids = BTreeMap::new();
@@ -203,8 +212,8 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                 planner.planned.writes.volumes.extend((has_settings && kept != *there).then_some(kept));
                 there.id.clone()
             }
-            // The volume was previously used by a service outside of any project.
-            Some(there) if there.noted => {
+            // The volume was previously declared as external, or used by a service outside of any project.
+            Some(there) if there.noted || there.external => {
                 planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");
                 planner.planned.writes.volumes.push(ClusterVolume {
                     spec: wanted.spec.clone(),
@@ -216,14 +225,33 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                 });
                 there.id.clone()
             }
+            // The record outlives a volume that was removed by hand, and must not bring its old definition back.
+            Some(there) if there.spec != wanted.spec && was_removed(planner, &there) => {
+                planner.step(PlanAction::Create, ResourceKind::Volume, name, None, "it does not exist");
+                planner.planned.writes.volumes.push(ClusterVolume {
+                    spec: wanted.spec.clone(),
+                    project: Some(desired.project.clone()),
+                    key: Some(wanted.key.clone()),
+                    removing: false,
+                    ..(*there).clone()
+                });
+                there.id.clone()
+            }
             Some(there) if there.project.as_deref() != Some(&desired.project) => {
                 let whose = there
                     .project
                     .as_ref()
                     .map_or_else(|| "outside of any project".into(), |p| format!("of project {p:?}"));
-                return Err(ControlError::Conflict(format!(
-                    "volume {name:?} {whose} already exists; declare it as external to use it"
-                )));
+                // Default names are equal only by accident, as for `b_c` of project `a` and `c` of project `a_b`.
+                if *name == format!("{}_{}", desired.project, wanted.key) || there.removing || has_settings {
+                    return Err(ControlError::Conflict(format!(
+                        "volume {name:?} {whose} already exists; declare it as external to use it"
+                    )));
+                }
+                planner.warn(format!(
+                    "volume {name:?} {whose} already exists and is used as it is; declare it as external"
+                ));
+                there.id.clone()
             }
             Some(there) => {
                 if there.spec.labels.get(CONFIG_HASH) != wanted.spec.labels.get(CONFIG_HASH) {

@@ -331,6 +331,13 @@ fn recreate_cause(
     if spec.task.bound_to != now.bound_to {
         return Some("a secret, a config or a service that it shares a namespace with changed".into());
     }
+    let networks: BTreeSet<_> = now.container.networks.iter().map(|attachment| &attachment.network).collect();
+    let current = tasks.values().filter(|task| task.spec_hash == there.spec_hash);
+    let mut counts = current.filter_map(|task| planner.known.network_counts.get(task.status.container_id.as_ref()?));
+    if counts.any(|count| *count < networks.len()) {
+        spec.task.force_update += 1;
+        return Some("a container was disconnected from a network".into());
+    }
     let image = planner.known.images.get(&spec.task.container.image)?;
     let other = tasks.values().filter_map(|task| task.status.image_id.as_ref()).find(|id| *id != image)?;
     spec.task.force_update += 1;

@@ -1,0 +1,150 @@
+//! Projects whose file, containers, networks or volumes change between two commands.
+
+use super::as_docker::{project, write_project};
+use crate::support::{TestHost, wait_until};
+
+/// Runs a command whose arguments have no spaces, and returns its output.
+fn run(host: &TestHost, command: &str) -> String {
+    host.hoist(&command.split(' ').collect::<Vec<_>>()).ok().trim().to_owned()
+}
+
+#[test]
+fn up_waits_for_the_new_run_of_a_dependency() {
+    let host = project(
+        "services:
+  migrate: {image: busybox, command: test -e /d/ok, volumes: [data:/d]}
+  app: {IDLE, depends_on: {migrate: {condition: service_completed_successfully}}}
+volumes: {data: }",
+    );
+    host.hoist(&["up", "-d"]).fails(1);
+    run(&host, "run --rm -v p_data:/d busybox touch /d/ok");
+    run(&host, "up -d");
+    run(&host, "exec p-app-1 true");
+
+    run(&host, "compose stop");
+    run(&host, "run --rm -v p_data:/d busybox rm /d/ok");
+    host.hoist(&["up", "-d"]).fails(1);
+    assert_eq!(run(&host, "ps -q"), "", "the earlier success does not count");
+}
+
+#[test]
+fn services_stop_after_their_dependency_was_reversed() {
+    let host = project("services: {a: {IDLE, depends_on: [b]}, b: {IDLE, depends_on: [c]}, c: {IDLE}}");
+    run(&host, "up -d");
+    write_project(&host, "services: {a: {IDLE}, b: {IDLE}, c: {IDLE, depends_on: [a]}}");
+    for command in ["up -d --no-deps c", "compose stop", "compose start", "down"] {
+        run(&host, command);
+    }
+    assert_eq!(run(&host, "ps -aq"), "");
+}
+
+#[test]
+fn anonymous_volumes_stay_with_services_that_swap_container_names() {
+    let file = |a: &str, b: &str| {
+        format!(
+            "services:
+  a: {{IDLE, container_name: {a}, volumes: [/d]}}
+  b: {{IDLE, container_name: {b}, volumes: [/d], pre_stop: [{{command: sleep 1}}]}}"
+        )
+    };
+    let host = project(&file("one", "two"));
+    for command in ["up -d", "exec one touch /d/a", "exec two touch /d/b"] {
+        run(&host, command);
+    }
+    write_project(&host, &file("two", "one"));
+    run(&host, "up -d");
+    assert_eq!([run(&host, "exec two ls /d"), run(&host, "exec one ls /d")], ["a", "b"]);
+}
+
+#[test]
+fn removed_volume_is_created_with_its_new_definition() {
+    let file = |n| format!("services: {{a: {{IDLE, volumes: [data:/d]}}}}\nvolumes: {{data: {{labels: [n={n}]}}}}");
+    let host = project(&file(1));
+    for command in ["up -d", "down", "volume rm p_data"] {
+        run(&host, command);
+    }
+    write_project(&host, &file(2));
+    run(&host, "up -d");
+    assert_eq!(run(&host, "volume inspect -f {{.Labels.n}} p_data"), "2");
+}
+
+#[test]
+fn external_volume_can_become_the_projects_and_be_shared_by_name() {
+    let file = |volume| format!("services: {{a: {{IDLE, volumes: [data:/d]}}}}\nvolumes: {{data: {{{volume}}}}}");
+    let host = project(&file("external: true"));
+    for command in ["volume create data", "up -d", "exec p-a-1 touch /d/row"] {
+        run(&host, command);
+    }
+    write_project(&host, &file("name: data"));
+    for command in ["up -d", "down", "compose -p other up -d", "exec other-a-1 ls /d/row", "compose -p other down -v"] {
+        run(&host, command);
+    }
+    assert_eq!(run(&host, "run --rm -v data:/d busybox ls /d"), "row", "only its own project removes it");
+}
+
+#[test]
+fn down_keeps_a_network_that_has_become_external() {
+    let host = project("services: {a: {IDLE}}\nnetworks: {default: {name: shared}}");
+    run(&host, "up -d");
+    write_project(&host, "services: {a: {IDLE}}\nnetworks: {default: {name: shared, external: true}}");
+    for command in ["down", "network inspect shared", "up -d"] {
+        run(&host, command);
+    }
+}
+
+#[test]
+fn up_repairs_a_container_that_was_disconnected() {
+    let host = project("services: {a: {IDLE}, b: {IDLE}}");
+    for command in ["up -d", "network disconnect p_default p-a-1", "up -d", "exec p-b-1 ping -c1 a"] {
+        run(&host, command);
+    }
+    let before = run(&host, "compose ps -q");
+    run(&host, "up -d");
+    assert_eq!(run(&host, "compose ps -q"), before);
+}
+
+#[test]
+fn name_of_a_removed_container_is_free_for_another_project() {
+    let host = project("services: {a: {IDLE, container_name: db}}");
+    run(&host, "up -d");
+    run(&host, "compose stop");
+    assert!(host.hoist(&["compose", "-p", "other", "up", "-d"]).fails(1).contains("is used by"));
+    for command in ["rm db", "compose -p other up -d", "compose -p other up -d"] {
+        run(&host, command);
+    }
+    assert!(host.hoist(&["up", "-d"]).fails(1).contains("is used by"));
+    run(&host, "down");
+    run(&host, "exec db true");
+}
+
+#[test]
+fn port_of_a_completed_dependency_is_free() {
+    let host = project(
+        "services:
+  setup: {image: busybox, command: 'true', ports: ['8080:80']}
+  app: {IDLE, ports: ['8080:80'], depends_on: {setup: {condition: service_completed_successfully}}}",
+    );
+    run(&host, "up -d");
+    assert_eq!(run(&host, "compose port app 80"), "0.0.0.0:8080");
+}
+
+#[test]
+fn ls_counts_containers_that_were_started_by_hand() {
+    let host = project("services: {a: {IDLE}}");
+    for command in ["up -d", "compose stop", "start p-a-1"] {
+        run(&host, command);
+    }
+    assert!(run(&host, "compose ls").contains("running(1)"));
+}
+
+#[test]
+fn recent_image_needs_no_registry() {
+    let file =
+        |policy| format!("services: {{a: {{image: '127.0.0.1:1/app', command: 'true', pull_policy: {policy}}}}}");
+    let host = project(&file("weekly"));
+    run(&host, "tag busybox 127.0.0.1:1/app");
+    run(&host, "up -d");
+    host.hoist(&["up", "-d", "--pull", "always"]).fails(1);
+    write_project(&host, &file("every_1s"));
+    assert!(wait_until(|| host.hoist(&["up", "-d"]).code == 1), "an older image is pulled");
+}
