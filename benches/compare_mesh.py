@@ -1,7 +1,7 @@
 """The group "mesh": traffic between two machines through the routing mesh and through overlay networks, beside Docker's Swarm.
 
-Needs iperf3. Swarm's mesh needs a kernel with IPVS, and its encrypted networks one with IPsec. A path of Swarm that carries no
-traffic is left out and named.
+Needs iperf3. Swarm's mesh needs a kernel with IPVS and the machine's net.ipv4.ip_forward, which its namespaces inherit; its
+encrypted networks need IPsec. A path of Swarm that carries no traffic is left out and named.
 """
 
 import json, shutil, subprocess, sys

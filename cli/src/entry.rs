@@ -15,7 +15,7 @@ use hoist_toolbox::{parse_bool, suggest};
 
 use super::{
     CommandResult, Context, Exit,
-    args::{Cli, Command, GlobalFlags, session::SessionCommand, system::SystemCommand},
+    args::{Cli, Command, GlobalFlags, LogLevel, session::SessionCommand, system::SystemCommand},
     client::{Autostart, Client, DaemonHost, TlsFiles},
     commands::{self, daemon::DaemonEntryPoints},
     completion,
@@ -111,6 +111,8 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
         Err(error) => return usage(&error, printer),
     };
     let Cli { mut global, command } = cli;
+    let log_level = if global.debug { LogLevel::Debug } else { global.log_level };
+    let printer = if log_level == LogLevel::Error { printer.without_warnings() } else { printer };
     if !contexts::is_explicit(&choice(&global)) {
         global.context = commands::project_context(&command);
     }
@@ -144,6 +146,7 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
             let for_queue = commands::is_for_queue(&command);
             let client = client(&global, for_queue)?.with_headers(preferences.headers()?);
             let client = if for_queue { client.for_queue() } else { client };
+            let client = if log_level == LogLevel::Debug { client.with_trace(printer) } else { client };
             preferences.fill(&mut command, &client.host().to_string());
             if let Some(platform) = env("DOCKER_DEFAULT_PLATFORM") {
                 fill_platform(&mut command, platform);
@@ -226,7 +229,8 @@ fn switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(usize, O
     let name = flag.split([' ', '=', ',']).find(|word| word.starts_with("--"))?;
     args.iter().enumerate().find_map(|(index, word)| {
         let (flag, value) = word.to_str()?.split_once('=')?;
-        if flag != name {
+        // `--no-TTY` is an alias of `--no-tty`.
+        if !flag.eq_ignore_ascii_case(name) {
             return None;
         }
         parse_bool(value).map(|on| (index, on.then(|| flag.into())))

@@ -187,3 +187,52 @@ fn a_stopped_container_changes_its_networks() {
     host.hoist(&["network", "disconnect", "first", "box"]).ok();
     host.hoist(&["start", "-a", "box"]).ok();
 }
+
+#[test]
+fn commit_with_a_new_entrypoint_drops_the_command() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["create", "--name", "box", "busybox", "echo", "old"]).ok();
+    for (changes, output) in [
+        (&["-c", r#"ENTRYPOINT ["echo"]"#][..], "\n"),
+        (&["-c", r#"CMD ["new"]"#, "-c", r#"ENTRYPOINT ["echo"]"#], "new\n"),
+        (&["-c", "ENTRYPOINT []"], "old\n"),
+    ] {
+        host.hoist(&[&["commit"], changes, &["box", "changed"]].concat()).ok();
+        assert_eq!(host.hoist(&["run", "--rm", "changed"]).ok(), output, "{changes:?}");
+    }
+}
+
+#[test]
+fn restart_keeps_a_tmpfs_volume_writable_and_reports_the_stop() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["volume", "create", "-o", "type=tmpfs", "-o", "device=tmpfs", "-o", "o=uid=5", "scratch"]).ok();
+    host.hoist(&["run", "-d", "--name", "box", "-v", "scratch:/scratch", "busybox", "sleep", "1000"]).ok();
+    host.hoist(&["restart", "-t", "0", "box"]).ok();
+    assert_eq!(host.hoist(&["exec", "box", "stat", "-c", "%u %a", "/scratch"]).ok(), "5 1777\n");
+    let events = ["events", "--since", "1", "--until", "0s", "-f", "type=container", "--format", "{{.Action}}"];
+    let events = host.hoist(&events).ok();
+    assert!(events.contains("stop\nstart\nrestart\n"), "{events}");
+}
+
+#[test]
+fn the_routing_mesh_leaves_room_in_a_small_address_pool() {
+    for pool in ["10.20.0.0/16", "10.20.0.0/22"] {
+        let host = TestHost::new();
+        host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1", "--default-addr-pool", pool]).ok();
+        let subnet = |name| host.hoist(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", name]).stdout;
+        assert!(crate::support::wait_until(|| subnet("ingress").starts_with("10.20.")));
+        host.hoist(&["network", "create", "-d", "overlay", "first"]).ok();
+        assert_eq!(subnet("first"), "10.20.0.0/24\n");
+    }
+}
+
+#[test]
+fn log_level_selects_the_clients_diagnostics() {
+    let host = TestHost::new();
+    host.write("compose.yaml", "services: {a: {image: 'busybox${UNSET}'}}");
+    assert!(host.hoist(&["-l", "info", "compose", "config"]).stderr.contains("UNSET"));
+    assert_eq!(host.hoist(&["--log-level", "ERROR", "compose", "config"]).stderr, "");
+    assert!(host.hoist(&["-D", "ps"]).stderr.contains("DEBUG: GET /containers/json"));
+}

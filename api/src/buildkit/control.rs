@@ -130,7 +130,7 @@ impl ControlService {
 
 /// Rejects build requests with unsupported parts.
 fn supported(request: &SolveRequest) -> Result<(), Status> {
-    if request.definition.as_ref().is_some_and(|graph| !graph.def.is_empty()) {
+    if request.definition.as_ref().is_some_and(|graph| !graph.def.is_empty() || request.frontend.is_empty()) {
         return Err(Status::unimplemented(
             "builds from a client-provided LLB graph are not supported, only Dockerfiles",
         ));

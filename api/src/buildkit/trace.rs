@@ -67,6 +67,11 @@ pub async fn build(
     })?;
     let quiet = query.flag("q");
     let uploads = query.text("remote") == Some(UPLOAD_REQUEST_REMOTE);
+    // Without a session or another source, the context is the request's body, as for the classic builder.
+    let mut context = None;
+    if session.is_none() && !uploads && wish.files.remote.is_none() {
+        context = Some(Arc::new(ReadyContext::Unpacked(build::unpack_context(&state.builds, reader(body)).await?)));
+    }
     let lines = async_stream::stream! {
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let builds = state.builds.clone();
@@ -74,7 +79,9 @@ pub async fn build(
         let building = async move {
             let mut wish = wish;
             if uploads {
-                let context = builds.solves.wait_for_upload(&name).await;
+                context = Some(builds.solves.wait_for_upload(&name).await);
+            }
+            if let Some(context) = context {
                 wish.order.context = Some(builds.store_pending(PendingBuildData::Ready(context)));
             }
             work.build(wish).await

@@ -248,9 +248,9 @@ fn resources(resources: &Resources) -> dto::Resources {
         generic_resources: generic.collect(),
     };
     dto::Resources {
-        limits: Some(limits).filter(|limits| *limits != dto::TaskResourceLimit::default()),
-        reservations: Some(reservations)
-            .filter(|reservations| *reservations != dto::TaskResourceReservation::default()),
+        // Clients that have sent empty ones read their fields without a check.
+        limits: Some(limits),
+        reservations: Some(reservations),
         swap_bytes: resources.memory_swap.map(|total| match total {
             -1 => -1,
             total => total - resources.memory.map_or(0, signed),

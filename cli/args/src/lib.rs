@@ -94,9 +94,26 @@ pub struct GlobalFlags {
     /// Directory of config.json, with the registry credentials [default: ~/.docker]
     #[arg(long, value_name = "DIR", env = "DOCKER_CONFIG", hide_env = true)]
     pub config: Option<PathBuf>,
+    /// Show each request to the daemon, as --log-level debug does
+    #[arg(short = 'D', long)]
+    pub debug: bool,
+    /// Diagnostics to show: debug adds the requests to the daemon, error hides warnings
+    #[arg(short = 'l', long, value_name = "LEVEL", value_enum, ignore_case = true, default_value = "warn")]
+    pub log_level: LogLevel,
     /// Print the version
     #[arg(short = 'v', long, action = clap::ArgAction::Version)]
     version: Option<bool>,
+}
+
+/// The least severe diagnostics that the client shows. It has none at Docker's other levels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogLevel {
+    #[value(alias = "trace")]
+    Debug,
+    #[value(aliases = ["info", "warning"])]
+    Warn,
+    #[value(aliases = ["fatal", "panic"])]
+    Error,
 }
 
 macro_rules! top_level {

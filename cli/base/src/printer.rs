@@ -21,6 +21,7 @@ pub struct Printer {
     err_is_terminal: bool,
     /// Whether each message is a line of JSON.
     json: bool,
+    shows_warnings: bool,
 }
 
 impl Printer {
@@ -33,7 +34,15 @@ impl Printer {
         let out_is_terminal = io::stdout().is_terminal();
         let colour = err_is_terminal && !plain;
         let live = err_is_terminal && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        Self { colour, colour_out: colour && out_is_terminal, live, out_is_terminal, err_is_terminal, json: false }
+        Self {
+            colour,
+            colour_out: colour && out_is_terminal,
+            live,
+            out_is_terminal,
+            err_is_terminal,
+            json: false,
+            shows_warnings: true,
+        }
     }
 
     /// Returns a printer that always uses colours, or one without colours and live lines.
@@ -44,6 +53,11 @@ impl Printer {
     /// Returns a printer whose messages are lines of JSON, in the forms of Compose's `--progress json`.
     pub fn with_json(self) -> Self {
         Self { json: true, colour: false, ..self }
+    }
+
+    /// Returns a printer that leaves out warnings.
+    pub fn without_warnings(self) -> Self {
+        Self { shows_warnings: false, ..self }
     }
 
     /// Returns whether data can be coloured.
@@ -128,6 +142,9 @@ impl Printer {
 
     /// Prints a warning.
     pub fn warn(&self, text: impl AsRef<str>) {
+        if !self.shows_warnings {
+            return;
+        }
         if self.json {
             return self.say_verbatim(json!({ "level": "warning", "msg": text.as_ref() }).to_string());
         }

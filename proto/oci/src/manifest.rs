@@ -199,7 +199,8 @@ impl AnyManifest {
     pub fn parse(bytes: &[u8], declared: Option<&str>) -> Result<AnyManifest, ManifestError> {
         let value: serde_json::Value = json::from_slice(bytes).map_err(ManifestError::Json)?;
         match value.get("schemaVersion").and_then(serde_json::Value::as_u64) {
-            Some(2) => {}
+            // Go programs write 0 for a version that they have not set.
+            Some(0 | 2) => {}
             Some(1) => return Err(ManifestError::Schema1),
             Some(other) => return Err(ManifestError::Schema(other)),
             None => {}

@@ -33,10 +33,11 @@ const ARCHITECTURES: [&str; 12] =
 
 /// The error for a string that is not a valid platform.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error(
-    "invalid platform {0:?}: unknown operating system or architecture; expected os[/architecture[/variant]], such as linux/arm64/v8"
-)]
-pub struct PlatformError(pub String);
+#[error("invalid platform {text:?}: {reason}; expected os[/architecture[/variant]], such as linux/arm64/v8")]
+pub struct PlatformError {
+    text: String,
+    reason: &'static str,
+}
 
 impl Platform {
     /// Returns the normalised platform for an operating system and an architecture.
@@ -165,13 +166,16 @@ impl FromStr for Platform {
 
     /// Parses `os`, `architecture`, `os/architecture` or `os/architecture/variant`.
     fn from_str(text: &str) -> Result<Platform, PlatformError> {
-        let bad = || PlatformError(text.chars().take(100).collect());
+        let error = |reason| PlatformError { text: text.chars().take(100).collect(), reason };
+        let bad = || error("unknown operating system or architecture");
         let parts: Vec<&str> = text.split('/').collect();
-        if parts
-            .iter()
-            .any(|p| p.is_empty() || !p.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.')))
-        {
-            return Err(bad());
+        let is_name = |part: &str| {
+            !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'))
+        };
+        match parts.iter().position(|part| !is_name(part)) {
+            Some(0) => return Err(error("its first part is an invalid OS component")),
+            Some(_) => return Err(bad()),
+            None => {}
         }
         let platform = match parts[..] {
             [

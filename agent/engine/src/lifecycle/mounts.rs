@@ -255,9 +255,9 @@ impl SourceContext<'_> {
                         .inspect(&source)
                         .is_ok_and(|volume| volume.options.get("type").is_some_and(|kind| kind == "tmpfs"))
                 };
-                if let Some(first) =
-                    first.filter(|_| !mount.no_copy && (!has_run || is_tmpfs()) && root.is_dir(&target))
-                {
+                // An earlier start may have created the mount point, whose owner and mode must not become the volume's.
+                let has_source = || root.is_dir(&target) && (!has_run || is_tmpfs() && image.is_dir(&target));
+                if let Some(first) = first.filter(|_| !mount.no_copy && has_source()) {
                     super::files::populate(engine, record, &target, first).await?;
                 }
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {

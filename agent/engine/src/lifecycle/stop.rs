@@ -167,7 +167,10 @@ impl EngineInner {
         let handle = self.registry.find(name)?;
         let _op = handle.op.lock().await;
         match handle.status() {
-            status if status.is_up() => self.stop_locked(&handle, options).await?,
+            status if status.is_up() => {
+                self.stop_locked(&handle, options).await?;
+                self.publish(&handle, "stop", &[]);
+            }
             ContainerStatus::Restarting => handle.cell().care.cancel(),
             _ => {}
         }

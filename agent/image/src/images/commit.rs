@@ -32,9 +32,7 @@ impl ImageStore {
         options: ImportOptions,
     ) -> Result<Image, Error> {
         let mut config = ContainerConfig::default();
-        for line in &options.changes {
-            instructions::apply(&mut config, line)?;
-        }
+        instructions::apply_all(&mut config, &options.changes)?;
         let bridge = SyncIoBridge::new(reader);
         let layer = self
             .new_layer(move |mut out| {
@@ -108,9 +106,7 @@ impl ImageStore {
         }
         // The command that the container ran, before the requested changes are applied.
         let ran = image.config.cmd.as_ref().map(|cmd| cmd.join(" ")).unwrap_or_default();
-        for line in &options.changes {
-            instructions::apply(&mut image.config, line)?;
-        }
+        instructions::apply_all(&mut image.config, &options.changes)?;
         layers.push(new);
         image.created = Some(now.clone());
         image.author = options.author.clone().unwrap_or_default();

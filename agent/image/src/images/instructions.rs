@@ -10,8 +10,19 @@ use hoist_toolbox::json;
 
 use crate::error::Error;
 
+/// Applies the instructions in order. As in a Dockerfile, a new entrypoint does not inherit the command.
+pub(super) fn apply_all(config: &mut ContainerConfig, lines: &[String]) -> Result<(), Error> {
+    let (cmd, entrypoint) = (config.cmd.take(), config.entrypoint.take());
+    lines.iter().try_for_each(|line| apply(config, line))?;
+    if config.cmd.is_none() && config.entrypoint.as_ref().is_none_or(Vec::is_empty) {
+        config.cmd = cmd;
+    }
+    config.entrypoint = config.entrypoint.take().or(entrypoint);
+    Ok(())
+}
+
 /// Applies one instruction.
-pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Error> {
+fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Error> {
     let fail = |message: &str| Error::Change { instruction: line.to_owned(), message: message.to_owned() };
     let (name, rest) = line.trim().split_once(char::is_whitespace).map_or((line.trim(), ""), |(n, r)| (n, r.trim()));
     if rest.is_empty() {

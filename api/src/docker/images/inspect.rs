@@ -48,7 +48,12 @@ pub fn platforms(params: &QueryParams, name: &str) -> Result<Vec<Platform>, ApiE
 
 /// Returns the image with a name; with a platform, exactly the one for that platform.
 async fn find(state: &ApiState, name: &str, params: &QueryParams) -> Result<Image, ApiError> {
-    Ok(state.engine.images().get_exactly(name, platform(params)?.as_ref()).await?)
+    state.engine.images().get_exactly(name, platform(params)?.as_ref()).await.map_err(|error| match &error {
+        hoist_image::Error::NoPlatform { reference, .. } => ApiError::not_found(format!(
+            "image with reference {reference} was found but its platform does not match: {error}"
+        )),
+        _ => error.into(),
+    })
 }
 
 /// Returns the API version in which to show an image. Compose 1 uses the daemon's newest version, but needs fields that

@@ -22,7 +22,9 @@ pub fn security(host: &HostConfig) -> Result<Security, InvalidRequest> {
 }
 
 fn apply(security: &mut Security, option: &str) -> Result<(), InvalidRequest> {
-    let refuse = || InvalidRequest::new(format!("invalid --security-opt: {option:?}"));
+    // Docker's message has the number of the option's parts.
+    let parts = if option.contains(['=', ':']) { 2 } else { 1 };
+    let refuse = || InvalidRequest::new(format!("invalid --security-opt {parts}: {option:?}"));
     if option == "no-new-privileges" {
         security.no_new_privileges = true;
         return Ok(());

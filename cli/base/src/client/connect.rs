@@ -23,6 +23,7 @@ use super::{
     Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, autostart::PUBLIC_SOCKET_NAME,
     early_response::EarlyResponseStream, unit,
 };
+use crate::printer::Printer;
 
 /// The body of a request: bytes, a file or standard input.
 pub type RequestBody = BoxBody<Bytes, io::Error>;
@@ -50,6 +51,8 @@ pub struct Client {
     for_queue: bool,
     /// Additional headers for each request.
     pub(super) headers: Vec<(http::HeaderName, http::HeaderValue)>,
+    /// Shows each request, for `--debug`.
+    pub(super) trace: Option<Printer>,
     /// Whether a response came from a manager that cannot reach a leader.
     pub(super) stale: Arc<AtomicBool>,
     /// The connections over SSH that have had a response, with its time.
@@ -65,6 +68,7 @@ impl Client {
             autostart,
             for_queue: false,
             headers: Vec::new(),
+            trace: None,
             stale: Arc::default(),
             kept: Arc::default(),
         }
@@ -78,6 +82,11 @@ impl Client {
     /// Sets the additional headers for each request.
     pub fn with_headers(self, headers: Vec<(http::HeaderName, http::HeaderValue)>) -> Self {
         Self { headers, ..self }
+    }
+
+    /// Shows each request with this printer.
+    pub fn with_trace(self, printer: Printer) -> Self {
+        Self { trace: Some(printer), ..self }
     }
 
     /// Lets the client fall back to the public job socket if this user cannot access the daemon's main socket.

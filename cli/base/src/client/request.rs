@@ -106,6 +106,10 @@ impl<'a> DaemonRequest<'a> {
     /// (304).
     #[hoist_toolbox::boxed]
     pub async fn send(self) -> Result<Response<Incoming>, ClientError> {
+        if let Some(printer) = self.client.trace {
+            // Without the query, which may have build arguments.
+            printer.say(format!("DEBUG: {} {} at {}", self.method, self.path, self.client.host()));
+        }
         let mut sender = self.client.connect().await?;
         let mut request = hyper::Request::builder()
             .method(self.method)
