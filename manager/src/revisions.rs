@@ -83,6 +83,7 @@ fn with_image(
     images: &BTreeMap<String, TaskImage>,
 ) -> ServiceSpec {
     let mut spec = service.spec.clone();
+    spec.task.renew_anon_volumes = false;
     let unchanged = before.get(spec.name.as_str()).filter(|before| spec_hash(before) == service.spec_hash);
     let running = || {
         let tasks = tables.tasks_of(&service.id).filter(|task| task.desired != TaskState::Remove);

@@ -10,6 +10,7 @@ mod compose;
 mod containers;
 mod credentials;
 mod deletion;
+mod docker_habits;
 mod examples;
 mod manifest;
 mod messages;

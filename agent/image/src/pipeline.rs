@@ -33,10 +33,14 @@ pub(crate) enum Compression {
     Lzma,
 }
 
+const TAR_MAGIC_RANGE: std::ops::Range<usize> = 257..262;
+
 impl Compression {
     /// Detects the compression from the beginning of a stream.
     pub(crate) fn of(start: &[u8]) -> Compression {
         match start {
+            // A tar archive begins with a file's name, which may look like a magic number.
+            _ if start.get(TAR_MAGIC_RANGE) == Some(b"ustar") => Compression::None,
             [0x1f, 0x8b, ..] => Compression::Gzip,
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Compression::Zstd,
             [b'B', b'Z', b'h', ..] => Compression::Bzip2,
@@ -57,13 +61,13 @@ pub fn decompress<'r>(reader: impl BufRead + Send + 'r) -> io::Result<Box<dyn Re
 
 /// This function is not generic, so that the decompressors are compiled once and not for every kind of reader.
 fn decompress_boxed<'r>(mut reader: Box<dyn BufRead + Send + 'r>) -> io::Result<Box<dyn Read + Send + 'r>> {
-    // A single read may return too few bytes for the detection; archives and compressed streams have at least six.
+    // A single read may return too few bytes for the detection.
     let start = reader.fill_buf()?.to_vec();
-    if start.len() >= 6 || start.is_empty() {
+    if start.len() >= TAR_MAGIC_RANGE.end || start.is_empty() {
         return decoder(Compression::of(&start), reader);
     }
     let mut start = Vec::new();
-    reader.by_ref().take(6).read_to_end(&mut start)?;
+    reader.by_ref().take(TAR_MAGIC_RANGE.end as u64).read_to_end(&mut start)?;
     let compression = Compression::of(&start);
     decoder(compression, Box::new(io::BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start).chain(reader))))
 }

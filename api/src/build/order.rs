@@ -30,7 +30,10 @@ pub struct PreparedBuild {
 /// # Errors
 /// Fails if the Dockerfile is invalid.
 pub fn plan(order: &BuildRequestBody) -> Result<(Dockerfile, GlobalScope, StagePlan), dockerfile::Error> {
-    let file = dockerfile::parse(&order.dockerfile_name, order.dockerfile.as_bytes())?;
+    let mut file = dockerfile::parse(&order.dockerfile_name, order.dockerfile.as_bytes())?;
+    if let Some(value) = order.args.get("BUILDKIT_DOCKERFILE_CHECK").filter(|value| !value.is_empty()) {
+        dockerfile::check::override_directive(&mut file, value)?;
+    }
     let (global, plan) = plan_for(order, &file, order.platforms.first())?;
     Ok((file, global, plan))
 }

@@ -21,16 +21,25 @@ pub async fn each<'a, F>(cx: &Context, names: &'a [String], act: impl Fn(&'a str
 where
     F: Future<Output = Result<String, Failure>>,
 {
-    print_all(cx, &mut names.iter().map(|name| act(name).boxed_local())).await
+    print_all(cx, &mut names.iter().map(|name| act(name).boxed_local()), MAX_CONCURRENT_OPERATIONS).await
+}
+
+/// Like [`each`], but one after the other, for objects that may need those named before them.
+pub async fn each_in_order<'a, F>(cx: &Context, names: &'a [String], act: impl Fn(&'a str) -> F) -> CommandResult
+where
+    F: Future<Output = Result<String, Failure>>,
+{
+    print_all(cx, &mut names.iter().map(|name| act(name).boxed_local()), 1).await
 }
 
 /// The non-generic part of [`each`], which is compiled only once.
 async fn print_all<'a>(
     cx: &Context,
     operations: &mut dyn Iterator<Item = LocalBoxFuture<'a, Result<String, Failure>>>,
+    at_once: usize,
 ) -> CommandResult {
     let mut exit = Exit::OK;
-    let mut results = stream::iter(operations).buffered(MAX_CONCURRENT_OPERATIONS);
+    let mut results = stream::iter(operations).buffered(at_once);
     while let Some(result) = results.next().await {
         match result {
             Ok(text) if text.is_empty() => {}

@@ -32,7 +32,9 @@ impl ControlApi {
             let project = there.spec.compose.as_ref().map(|origin| origin.project.as_str()).unwrap_or_default();
             revisions::begin(tx, project)?;
             let mut service = (*there).clone();
-            let mut previous = there.spec.clone();
+            // Earlier releases left this set after `up --renew-anon-volumes`.
+            service.spec.task.renew_anon_volumes = false;
+            let mut previous = service.spec.clone();
             let recorded = revisions::restorable(tx, project).find(|spec| spec_hash(spec) == there.spec_hash);
             previous.task.image = previous.task.image.or_else(|| recorded?.task.image.clone());
             service.previous = Some(Box::new(previous));

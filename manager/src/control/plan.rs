@@ -4,10 +4,11 @@
 mod conflicts;
 mod containers;
 mod files;
-mod resources;
+mod networks;
 mod revision;
 mod sent_files;
 mod service;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
         ClusterNetwork, ClusterVolume, Config, Plan, PlanAction, PlanStep, ProjectInputs, ResourceKind, Secret,
-        SentFiles, Service, Task, TaskImage, TaskState, UpOptions,
+        SentFiles, Service, ServiceSpec, Task, TaskImage, TaskState, UpOptions,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -104,6 +105,12 @@ impl ProjectPlanner<'_> {
         });
     }
 
+    /// Returns whether a stored service is no longer in the project's file, and is removed for that reason.
+    fn removes_as_orphan(&self, spec: &ServiceSpec) -> bool {
+        let origin = spec.compose.as_ref().filter(|origin| origin.project == self.desired.project);
+        self.options.remove_orphans && origin.is_some_and(|origin| !self.desired.known.contains(&origin.service))
+    }
+
     fn warn(&mut self, warning: String) {
         self.planned.plan.warnings.push(warning);
     }
@@ -119,8 +126,8 @@ pub(crate) fn plan(
     let mut planner = ProjectPlanner { tables, desired, options, known, planned: PreparedPlan::default() };
     planner.planned.plan.project.clone_from(&desired.project);
     conflicts::check(&planner)?;
-    let networks = resources::networks(&mut planner)?;
-    let volumes = resources::volumes(&mut planner)?;
+    let networks = networks::plan(&mut planner)?;
+    let volumes = volumes::plan(&mut planner)?;
     let files = files::plan(&mut planner)?;
     service::plan(&mut planner, &networks, &volumes, &files)?;
     orphans(&mut planner);

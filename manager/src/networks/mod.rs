@@ -5,7 +5,7 @@ mod subnets;
 
 use hoist_store::Tables;
 
-pub(crate) use subnets::{allocate, plan};
+pub(crate) use subnets::{allocate, overlap, plan};
 
 /// Whether networks can span nodes at all: a single machine has only local ones.
 pub(crate) fn is_cluster(tables: &Tables) -> bool {

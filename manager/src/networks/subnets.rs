@@ -138,7 +138,7 @@ fn routes(tables: &Tables, pools: &[IpNet]) -> Vec<IpNet> {
     IpNet::aggregate(&all.filter(|route| !pools.iter().all(|pool| route.contains(pool))).collect())
 }
 
-fn overlap(a: IpNet, b: IpNet) -> bool {
+pub(crate) fn overlap(a: IpNet, b: IpNet) -> bool {
     a.contains(&b) || b.contains(&a)
 }
 

@@ -344,6 +344,8 @@ fn note_progress(context: &mut ReconcileContext<'_>, service: &Service, outdated
         return;
     }
     let mut changed = service.clone();
+    // Only this update was meant to give up the data.
+    changed.spec.task.renew_anon_volumes = false;
     changed.update = Some(UpdateStatus {
         state: done,
         started: update.started,

@@ -19,11 +19,12 @@ pub(crate) enum DependencyState {
     Failed(String),
 }
 
-/// Returns the newest task of each slot. One that was told to stop does not count: how it ended says nothing about its
+/// Returns the newest task of each slot. One that is on its way out does not count: how it ended says nothing about its
 /// successor, which may not exist yet.
 fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
     let mut newest: BTreeMap<(u32, Option<&str>), &Task> = BTreeMap::new();
-    let wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+    let wanted =
+        tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running && !is_surplus(service, task));
     // A global service does not count on nodes that are down.
     for task in wanted.filter(|task| task.slot != 0 || !is_unreachable(tables, task)) {
         let key = (task.slot, (task.slot == 0).then(|| task.node.as_ref().map_or("", |n| n.as_str())));
@@ -33,6 +34,11 @@ fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
         }
     }
     newest.into_values().collect()
+}
+
+/// Returns whether the service was scaled to fewer replicas than the task's slot.
+pub(crate) fn is_surplus(service: &Service, task: &Task) -> bool {
+    matches!(service.spec.mode, ServiceMode::Replicated { replicas } if task.slot > replicas)
 }
 
 fn wanted(mode: ServiceMode) -> usize {
@@ -169,6 +175,12 @@ pub(crate) fn stops_after_others(tables: &Tables, service: &Service) -> bool {
             // Services from different versions of a file can form a cycle, as after `up --no-deps`.
             && !depends_on(tables, service, &other.spec.name)
     })
+}
+
+/// Returns whether all dependencies of a service exist, and none of them waits for the service itself.
+pub(crate) fn can_await_dependencies(tables: &Tables, service: &Service) -> bool {
+    service.spec.depends_on.iter().all(|dependency| tables.services().named(&dependency.service).is_some())
+        && !depends_on(tables, service, &service.spec.name)
 }
 
 /// Returns whether a service depends on the one with this name, directly or not.

@@ -1,12 +1,7 @@
 //! Projects whose file, containers, networks or volumes change between two commands.
 
 use super::as_docker::{project, write_project};
-use crate::support::{TestHost, wait_until};
-
-/// Runs a command whose arguments have no spaces, and returns its output.
-fn run(host: &TestHost, command: &str) -> String {
-    host.hoist(&command.split(' ').collect::<Vec<_>>()).ok().trim().to_owned()
-}
+use crate::{docker_habits::run, support::wait_until};
 
 #[test]
 fn up_waits_for_the_new_run_of_a_dependency() {
@@ -147,4 +142,59 @@ fn recent_image_needs_no_registry() {
     host.hoist(&["up", "-d", "--pull", "always"]).fails(1);
     write_project(&host, &file("every_1s"));
     assert!(wait_until(|| host.hoist(&["up", "-d"]).code == 1), "an older image is pulled");
+}
+
+#[test]
+fn anonymous_volumes_are_renewed_only_by_the_command_that_asks_for_it() {
+    let host = project("services: {a: {IDLE, volumes: [/d]}}");
+    for command in ["up -d", "exec p-a-1 touch /d/old", "up -d -V", "exec p-a-1 touch /d/new"] {
+        run(&host, command);
+    }
+    write_project(&host, "services: {a: {IDLE, volumes: [/d], environment: [A=1]}}");
+    run(&host, "up -d");
+    run(&host, "compose rollback");
+    assert_eq!(run(&host, "exec p-a-1 ls /d"), "new");
+}
+
+#[test]
+fn start_waits_for_dependencies_after_an_up_without_them() {
+    let host = project(
+        "services:
+  setup: {image: busybox, command: 'false'}
+  app: {IDLE, depends_on: {setup: {condition: service_completed_successfully}}}",
+    );
+    for command in ["compose create", "up -d --no-deps app", "compose stop"] {
+        run(&host, command);
+    }
+    assert!(host.hoist(&["compose", "start"]).fails(1).contains("did not complete"));
+}
+
+#[test]
+fn replica_that_is_scaled_away_does_not_fail_up() {
+    let host = project("services: {a: {IDLE, ports: ['8080:80']}}");
+    run(&host, "up -d");
+    host.hoist(&["up", "-d", "--scale", "a=2"]).fails(1);
+    run(&host, "up -d");
+    assert_eq!(run(&host, "ps -a --format {{.Names}}"), "p-a-1");
+}
+
+#[test]
+fn network_change_that_cannot_succeed_stops_nothing() {
+    let file = |more| {
+        let network = format!("ipam: {{config: [{{subnet: 10.81.0.0/24}}]}}, {more}");
+        format!("services: {{a: {{IDLE}}, b: {{IDLE}}}}\nnetworks: {{default: {{{network}}}}}")
+    };
+    let host = project(&file(""));
+    run(&host, "up -d");
+    let before = run(&host, "compose ps -q");
+    for (change, word, error) in [
+        ("name: renamed", "--wait", "overlaps that of network p_default"),
+        ("internal: true", "a", "p-b-1 would keep running"),
+        ("internal: true", "--no-recreate", "would keep running"),
+    ] {
+        write_project(&host, &file(change));
+        assert!(host.hoist(&["up", "-d", word]).fails(1).contains(error), "{word}");
+        assert_eq!(run(&host, "compose ps -q"), before);
+    }
+    run(&host, "up -d");
 }

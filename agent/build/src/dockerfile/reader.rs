@@ -171,7 +171,7 @@ fn directive(line: &str, index: usize) -> Option<(SpannedWord, SpannedWord)> {
 }
 
 /// Parses the value of a check directive: `skip=A,B;error=true;experimental=C`.
-fn check_directive(value: &SpannedWord) -> Result<CheckDirective, Error> {
+pub(super) fn check_directive(value: &SpannedWord) -> Result<CheckDirective, Error> {
     let mut check = CheckDirective { span: value.span, ..Default::default() };
     let mut offset = 0;
     for option in value.text.split(';') {

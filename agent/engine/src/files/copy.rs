@@ -1,5 +1,6 @@
 //! Copies files between a container and an archive.
 
+use std::ffi::OsString;
 use std::io::{BufReader, BufWriter, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -19,6 +20,8 @@ use super::root::{ContainerRoot, clean};
 use crate::model::PathStat;
 use crate::{EngineError, Result};
 
+/// The maximum number of symbolic links to follow, the same as the kernel's.
+const MAX_SYMLINKS: u32 = 40;
 /// Size of the buffer between the archive's writer and its reader, in bytes.
 const ARCHIVE_PIPE_BYTES: usize = 256 << 10;
 
@@ -78,7 +81,11 @@ pub(crate) async fn copy_to(
     }
     let unpacking = UnpackOptions { whiteouts: false, base: clean(path), no_overwrite_dir_non_dir, owner };
     let reader = BufReader::with_capacity(ARCHIVE_PIPE_BYTES, SyncIoBridge::new(source));
-    match blocking(move || unpack(place.root.as_fd(), reader, &unpacking)).await {
+    let work = move || {
+        let reader = BufReader::with_capacity(ARCHIVE_PIPE_BYTES, hoist_image::decompress(reader)?);
+        Ok::<_, std::io::Error>(unpack(place.root.as_fd(), reader, &unpacking))
+    };
+    match blocking(work).await? {
         Ok(_) => Ok(()),
         Err(error @ (UnpackError::OverDirectory(_) | UnpackError::OverNonDirectory(_))) => {
             Err(EngineError::InvalidParameter(error.to_string()))
@@ -106,7 +113,7 @@ fn stat_at(root: &OwnedFd, path: &Path, follow: bool) -> rustix::io::Result<Path
         let file = openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS)?;
         let stat = statat(&file, "", AtFlags::EMPTY_PATH)?;
         let target =
-            if FileType::from_raw_mode(stat.st_mode).is_symlink() { link_target(&file, path)? } else { String::new() };
+            if FileType::from_raw_mode(stat.st_mode).is_symlink() { link_target(root, path) } else { String::new() };
         (stat, target)
     };
     let nanos = i32::try_from(stat.st_mtime_nsec).unwrap_or(0);
@@ -119,11 +126,27 @@ fn stat_at(root: &OwnedFd, path: &Path, follow: bool) -> rustix::io::Result<Path
     })
 }
 
-/// Returns a link's target as a path from the container's root.
-fn link_target(file: &OwnedFd, path: &Path) -> rustix::io::Result<String> {
-    let target = PathBuf::from(std::ffi::OsString::from_vec(readlinkat(file, "", Vec::new())?.into_bytes()));
-    let whole = if target.is_absolute() { target } else { path.parent().unwrap_or(Path::new("")).join(target) };
-    Ok(format!("/{}", clean(&whole.to_string_lossy()).display()))
+/// Returns where a link finally leads, as a path from the container's root. The target need not exist.
+fn link_target(root: &OwnedFd, link: &Path) -> String {
+    let read = |path: &Path| {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let file =
+            openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS).ok()?;
+        Some(PathBuf::from(OsString::from_vec(readlinkat(file, "", Vec::new()).ok()?.into_bytes())))
+    };
+    let (mut resolved, mut followed) = (PathBuf::from("/"), 0);
+    let mut pending: Vec<OsString> = link.iter().rev().map(OsString::from).collect();
+    while let Some(name) = pending.pop() {
+        if name == ".." {
+            resolved.pop();
+        } else if let Some(target) = read(&resolved.join(&name)).filter(|_| followed < MAX_SYMLINKS) {
+            followed += 1;
+            pending.extend(target.iter().rev().map(OsString::from));
+        } else if name != "." {
+            resolved.push(name);
+        }
+    }
+    resolved.to_string_lossy().into_owned()
 }
 
 fn missing(place: &ContainerRoot, path: &str, error: rustix::io::Errno) -> EngineError {

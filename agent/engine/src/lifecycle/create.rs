@@ -11,7 +11,7 @@ use super::{job, labels, mounts};
 use crate::container::{ContainerHandle, write_json};
 use crate::inner::EngineInner;
 use crate::model::{ContainerRemoveOptions, ContainerRunState, CreatedContainer};
-use crate::record::{ContainerRecord, PlannedMount, effective, initial_health};
+use crate::record::{ContainerRecord, PlannedMount, effective, initial_health, links};
 use crate::spec::{capabilities, find_blocks, limits, seccomp};
 use crate::{EngineError, Result};
 
@@ -201,8 +201,7 @@ impl EngineInner {
         if let NetworkMode::Container(name) = &spec.network_mode {
             others.push(name);
         }
-        for link in &spec.links {
-            let name = link.split(':').next().unwrap_or(link);
+        for (_, name) in links(spec) {
             let missing = |error| EngineError::InvalidParameter(format!("could not get container for {name}: {error}"));
             self.registry.find(name).map_err(missing)?;
         }

@@ -143,6 +143,10 @@ impl EngineInner {
                 return Ok(());
             }
         };
+        // Docker needs this step before a container without networks can be connected.
+        if network.spec.name == "none" && record.spec.network_mode == NetworkMode::None {
+            return Ok(());
+        }
         let Some(index) = self.find_attachment(&record, &network).await else {
             return Err(EngineError::Conflict(format!(
                 "container {name} is not connected to network {}",

@@ -1,5 +1,6 @@
 //! Applies `--change`: Dockerfile instructions that alter an image's configuration.
 
+use std::collections::HashSet;
 use std::iter::Peekable;
 use std::str::Chars;
 use std::time::Duration;
@@ -50,11 +51,10 @@ fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Error> {
         "LABEL" => config.labels.extend(pairs(rest, &config.env).map_err(|m| fail(&m))?),
         "EXPOSE" => {
             for port in rest.split_whitespace() {
-                let port = expose(port)
+                let ports = expose(port)
                     .ok_or_else(|| fail("expected a port or port range, optionally with /tcp, /udp or /sctp"))?;
-                if !config.exposed_ports.contains(&port) {
-                    config.exposed_ports.push(port);
-                }
+                let known: HashSet<String> = config.exposed_ports.iter().cloned().collect();
+                config.exposed_ports.extend(ports.filter(|port| !known.contains(port)));
             }
         }
         "USER" => config.user = rest.to_owned(),
@@ -115,15 +115,14 @@ fn json_list(text: &str) -> Option<Vec<String>> {
 }
 
 /// Parses ports such as `8080` or `8000-8010/udp`; the default protocol is tcp.
-fn expose(text: &str) -> Option<String> {
+fn expose(text: &str) -> Option<impl Iterator<Item = String>> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     let number = |t: &str| t.parse::<u16>().ok().filter(|n| *n > 0);
-    let valid = match ports.split_once('-') {
-        Some((from, to)) => number(from)? <= number(to)?,
-        None => number(ports).is_some(),
-    };
-    (valid && matches!(protocol.as_str(), "tcp" | "udp" | "sctp")).then(|| format!("{ports}/{protocol}"))
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    let range = number(first)?..=number(last)?;
+    let is_valid = !range.is_empty() && matches!(protocol.as_str(), "tcp" | "udp" | "sctp");
+    is_valid.then(|| range.map(move |port| format!("{port}/{protocol}")))
 }
 
 /// Parses `key=value key2="a b"`, or the old form `key all the rest`.
@@ -278,7 +277,7 @@ mod tests {
         assert_eq!(config.entrypoint.unwrap(), ["/bin/sh", "-c", "exec thing"]);
         assert_eq!(config.env, ["A=new value", "B=b", "C=c d", "OLD=the rest of it"]);
         assert_eq!(config.labels["x y"], "z");
-        assert_eq!(config.exposed_ports, ["80/tcp", "53/udp", "1-2/tcp"]);
+        assert_eq!(config.exposed_ports, ["80/tcp", "53/udp", "1/tcp", "2/tcp"]);
         assert_eq!(config.volumes, ["/a", "/b", "/c"]);
         assert_eq!(config.working_dir, "/x/y");
         assert_eq!(config.on_build, ["RUN x"]);

@@ -1,5 +1,7 @@
 //! `GET /containers/json`.
 
+use std::collections::BTreeSet;
+
 use axum::{Json, extract::State as With};
 use hoist_engine::{Container, ContainerListOptions, ContainerStatus};
 use hoist_proto::clock::Timestamp;
@@ -81,13 +83,27 @@ pub async fn sized_summary(state: &ApiState, container: &Container, version: Api
     line
 }
 
+/// Returns the images of containers that were committed from one of these, directly or not.
+async fn descendants(state: &ApiState, ancestors: &[String]) -> Result<Vec<String>, ApiError> {
+    let containers = state.engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await?;
+    let mut found = Vec::new();
+    for id in containers.into_iter().map(|container| container.image_id).collect::<BTreeSet<_>>() {
+        let (mut lineage, mut next) = (BTreeSet::new(), Some(id.clone()));
+        while let Some(image) = next.filter(|image| lineage.insert(image.clone())) {
+            next = state.engine.images().get(&image).await.ok().and_then(|image| Some(image.parent?.to_string()));
+        }
+        found.extend(ancestors.iter().any(|ancestor| lineage.contains(ancestor)).then_some(id));
+    }
+    Ok(found)
+}
+
 /// The filters, with the values that must be looked up first.
 struct ContainerListFilter {
     filters: QueryFilters,
     names: Vec<Regex>,
     before: Option<Timestamp>,
     since: Option<Timestamp>,
-    /// Ids of the images that `ancestor` names.
+    /// Ids of the images that `ancestor` names, and of those that were committed from them.
     ancestors: Vec<String>,
     ports: Vec<(&'static str, String)>,
 }
@@ -121,6 +137,9 @@ impl ContainerListFilter {
         for name in filters.get("ancestor") {
             // An image that does not exist locally has no containers.
             ancestors.extend(state.engine.images().get(name).await.ok().map(|image| image.id.to_string()));
+        }
+        if !ancestors.is_empty() {
+            ancestors.extend(descendants(state, &ancestors).await?);
         }
         let ports = ["publish", "expose"]
             .into_iter()

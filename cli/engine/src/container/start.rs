@@ -4,7 +4,7 @@ use hoist_args::container::StartArgs;
 use hoist_cli_base::{
     CommandResult, Context, Exit,
     client::DaemonRequest,
-    each::each,
+    each::each_in_order,
     failure::Failure,
     stream::{DetachKeys, SessionEnd, terminal},
 };
@@ -42,7 +42,7 @@ pub async fn run(cx: &Context, args: StartArgs) -> CommandResult {
         return attached(cx, name, &args, &from).await;
     }
     let from = &from;
-    each(cx, &args.containers, |name| async move {
+    each_in_order(cx, &args.containers, |name| async move {
         match from.ask(cx, name).done().await {
             Ok(()) => Ok(name.to_owned()),
             Err(err) => Err(hints::containers(cx, err.into(), name).await),

@@ -17,6 +17,7 @@ use crate::control::{
     ControlApi, ControlError, EventStream, limits,
     watch::{OperationFailure, all_gone, all_stopped},
 };
+use crate::tasks;
 
 /// Returns the project's services with these names, along with the steps that prepare them. Without names, returns all
 /// services except inactive ones.
@@ -248,6 +249,10 @@ fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
         .collect();
     for task in over {
         tx.modify::<Task>(&task, |task| task.desired = TaskState::Shutdown)?;
+    }
+    // `up --no-deps` was meant for that start only.
+    if service.spec.start_alone && tasks::can_await_dependencies(tx, service) {
+        tx.modify::<Service>(&service.id, |service| service.spec.start_alone = false)?;
     }
     if service.spec.lifecycle != ServiceLifecycle::Running {
         tx.modify::<Service>(&service.id, |service| service.spec.lifecycle = ServiceLifecycle::Running)?;

@@ -57,11 +57,8 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     let publishes = |spec: &ServiceSpec| !planner.options.no_start && publishes_ports(tables, spec);
     // Within the project the file's definition counts, not the stored one that it replaces.
     let replaced: HashSet<&str> = desired.services.iter().map(|service| service.spec.name.as_str()).collect();
-    let is_removed_orphan = |spec: &ServiceSpec| {
-        let origin = spec.compose.as_ref().filter(|origin| origin.project == desired.project);
-        planner.options.remove_orphans && origin.is_some_and(|origin| !desired.known.contains(&origin.service))
-    };
-    let others = planner.tables.services().iter().map(|service| &service.spec).filter(|spec| !is_removed_orphan(spec));
+    let others =
+        planner.tables.services().iter().map(|service| &service.spec).filter(|spec| !planner.removes_as_orphan(spec));
     let others = NameAndPortIndex::of(
         others.filter(|spec| spec.lifecycle != ServiceLifecycle::Removed && !replaced.contains(spec.name.as_str())),
     );

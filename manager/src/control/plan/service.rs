@@ -147,7 +147,6 @@ fn bind(
     let source_node = known.node.clone().filter(|_| !many && !paths.is_empty());
     spec.task.file_sources = source_node.map(|node| Box::new(FileSources { node, paths }));
     let options = planner.options;
-    spec.task.renew_anon_volumes = options.renew_anon_volumes;
     spec.task.replace_unhealthy = options.stack;
     if let Some(origin) = &mut spec.compose {
         origin.inputs.clone_from(&known.inputs);
@@ -238,10 +237,17 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let tasks = current(planner, &there);
     let cause = recreate_cause(planner, wanted, &there, &mut spec, &tasks);
     if planner.options.no_recreate {
+        if slots(spec.mode) > slots(there.spec.mode) && spec_hash(&spec) != there.spec_hash {
+            planner.warn(format!(
+                "the new containers of service {:?} get its running definition; run \"hoist up\" to apply the changes",
+                wanted.key
+            ));
+        }
         keep_definition(&mut spec, &there.spec);
     }
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
+    spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
     if changed {
         // A release whose update is paused has failed, so a rollback still returns to the one before it.
         if there.previous.is_none() || there.update.as_ref().is_none_or(|update| update.state != UpdateState::Paused) {
@@ -299,7 +305,8 @@ fn recreate_cause(
     if options.no_recreate {
         return None;
     }
-    let forced = (options.force_recreate && wanted.chosen) || (options.always_recreate_deps && !wanted.chosen);
+    let forced =
+        if wanted.chosen { options.force_recreate || options.renew_anon_volumes } else { options.always_recreate_deps };
     if forced {
         spec.task.force_update += 1;
         return Some("recreation was requested".into());

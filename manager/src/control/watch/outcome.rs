@@ -69,7 +69,10 @@ fn service_up(
             service.spec.task.container.image, service.spec.name
         ));
     }
-    let is_current = |task: &Task| task.spec_hash == service.spec_hash || tasks::is_held_by_pause(tables, task);
+    let is_current = |task: &Task| {
+        (task.spec_hash == service.spec_hash || tasks::is_held_by_pause(tables, task))
+            && !tasks::is_surplus(service, task)
+    };
     let live: Vec<&Task> = tables
         .tasks_of(&service.id)
         .filter(|task| task.desired <= TaskState::Running && is_current(task) && !is_unreachable(tables, task))

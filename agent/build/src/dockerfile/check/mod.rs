@@ -108,6 +108,16 @@ pub fn check(
     warnings
 }
 
+/// Replaces the file's `# check=` directive by the value of the build argument `BUILDKIT_DOCKERFILE_CHECK`.
+///
+/// # Errors
+/// Fails if the value is not a valid directive.
+pub fn override_directive(file: &mut Dockerfile, value: &str) -> Result<(), super::Error> {
+    let value = super::SpannedWord { text: value.to_owned(), ..Default::default() };
+    file.directives.check = Some(super::reader::check_directive(&value)?);
+    Ok(())
+}
+
 /// Returns whether findings fail the build, as requested by `# check=error=true`.
 pub fn fails(file: &Dockerfile) -> bool {
     file.directives.check.as_ref().is_some_and(|check| check.error)

@@ -1,0 +1,195 @@
+//! Plans a project's networks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hoist_proto::{
+    id::NetworkId,
+    label::CONFIG_HASH,
+    spec::{
+        ClusterNetwork, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind, ServiceSpec, Task, TaskState,
+    },
+};
+use hoist_store::Tables;
+use ipnet::IpNet;
+
+use super::ProjectPlanner;
+use crate::{
+    control::ControlError,
+    networks::{is_cluster, overlap},
+};
+
+/// Plans the networks; returns the record's id for each key.
+pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
+    let mut ids = BTreeMap::new();
+    let desired = planner.desired;
+    for wanted in &desired.networks {
+        let name = &wanted.spec.name;
+        let there = planner.tables.networks().named(name).cloned();
+        let spec = fit(planner, &wanted.spec, wanted.external);
+        let outdated =
+            there.as_ref().and_then(|there| recreate_cause(planner.tables, &there.spec, &wanted.spec, &spec));
+        let new = |external: bool| ClusterNetwork {
+            id: NetworkId::random(),
+            meta: RecordMeta::default(),
+            spec: spec.clone(),
+            project: (!external).then(|| desired.project.clone()),
+            key: (!external).then(|| wanted.key.clone()),
+            external,
+            removing: false,
+            allocation: None,
+        };
+        let id = match there {
+            Some(there) if wanted.external => there.id.clone(),
+            None if wanted.external && planner.known.lacks(ResourceKind::Network, name) => {
+                let driver = if is_cluster(planner.tables) { "-d overlay --attachable " } else { "" };
+                return Err(ControlError::Conflict(format!(
+                    "network {name} is declared as external, but does not exist: create it with \"hoist network create \
+                     {driver}{name}\""
+                )));
+            }
+            None if wanted.external => {
+                let network = new(true);
+                let id = network.id.clone();
+                planner.planned.writes.networks.push(network);
+                id
+            }
+            None => {
+                check_subnets_are_free(planner, &spec)?;
+                let network = new(false);
+                let id = network.id.clone();
+                planner.step(PlanAction::Create, ResourceKind::Network, name, None, "it does not exist");
+                planner.planned.writes.networks.push(network);
+                id
+            }
+            Some(there) if there.project.as_deref() != Some(&desired.project) => {
+                let whose = there
+                    .project
+                    .as_ref()
+                    .map_or_else(|| "outside of any project".into(), |p| format!("of project {p:?}"));
+                planner.warn(format!(
+                    "network {name:?} {whose} already exists and is used as it is; declare it as external"
+                ));
+                there.id.clone()
+            }
+            Some(there) if outdated.is_some() => {
+                check_subnets_are_free(planner, &spec)?;
+                check_users_are_recreated(planner, &there)?;
+                let network = new(false);
+                let id = network.id.clone();
+                planner.step(PlanAction::Recreate, ResourceKind::Network, name, None, outdated.unwrap_or_default());
+                planner.planned.writes.remove_networks.push((*there).clone());
+                planner.planned.writes.networks.push(network);
+                id
+            }
+            Some(there) => {
+                if there.removing {
+                    let mut kept = (*there).clone();
+                    kept.removing = false;
+                    planner.planned.writes.networks.push(kept);
+                }
+                planner.step(PlanAction::Keep, ResourceKind::Network, name, None, "it exists");
+                there.id.clone()
+            }
+        };
+        ids.insert(wanted.key.clone(), id);
+    }
+    Ok(ids)
+}
+
+/// Returns the running tasks on a network.
+fn running_on<'a>(tables: &'a Tables, network: &'a ClusterNetwork) -> impl Iterator<Item = &'a Task> {
+    let tasks = tables.tasks().iter().map(AsRef::as_ref);
+    tasks.filter(|task: &&Task| {
+        task.desired == TaskState::Running
+            && task.status.state == TaskState::Running
+            && task.spec.networks.contains(&network.id)
+    })
+}
+
+/// Refuses to replace a network on which containers would stay. The others would be removed and then wait in vain.
+fn check_users_are_recreated(planner: &ProjectPlanner<'_>, network: &ClusterNetwork) -> Result<(), ControlError> {
+    let (desired, options) = (planner.desired, planner.options);
+    let names: BTreeSet<&str> = desired.services.iter().map(|service| service.spec.name.as_str()).collect();
+    let leaves = |spec: &ServiceSpec| {
+        names.contains(spec.name.as_str()) && !options.no_recreate || planner.removes_as_orphan(spec)
+    };
+    let mut users = running_on(planner.tables, network);
+    match users.find(|task| planner.tables.services().get(&task.service).is_some_and(|service| !leaves(&service.spec)))
+    {
+        None => Ok(()),
+        Some(task) => Err(ControlError::Conflict(format!(
+            "network {} must be recreated, but container {} would keep running on it: run \"hoist up\" for all its \
+             services, or stop that container first",
+            network.spec.name, task.name
+        ))),
+    }
+}
+
+/// Refuses a bridge whose subnet another one in use has, before any container is stopped to be moved there.
+fn check_subnets_are_free(planner: &ProjectPlanner<'_>, spec: &NetworkSpec) -> Result<(), ControlError> {
+    let subnets = |spec: &NetworkSpec| -> Vec<IpNet> {
+        let pools = spec.ipam.pools.iter().filter(|_| matches!(spec.driver.as_str(), "" | "bridge"));
+        let given = pools.filter_map(|pool| pool.subnet.as_ref()?.parse::<IpNet>().ok());
+        given.filter(|subnet| !subnet.addr().is_unspecified()).collect()
+    };
+    // In a cluster, the two bridges may be on different nodes.
+    for subnet in subnets(spec).into_iter().filter(|_| planner.tables.nodes().len() < 2) {
+        let in_the_way = planner.tables.networks().iter().find(|other| {
+            subnets(&other.spec).into_iter().any(|taken| overlap(subnet, taken))
+                && planner.desired.networks.iter().all(|wanted| wanted.spec.name != other.spec.name)
+                && running_on(planner.tables, other).next().is_some()
+        });
+        if let Some(other) = in_the_way {
+            return Err(ControlError::Conflict(format!(
+                "network {}: subnet {subnet} overlaps that of network {}; choose another, or run \"hoist down\" in \
+                 that network's project first",
+                spec.name, other.spec.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns why an existing network must be replaced by `fitted`, which is `wanted` adapted to this cluster.
+fn recreate_cause(
+    tables: &Tables,
+    there: &NetworkSpec,
+    wanted: &NetworkSpec,
+    fitted: &NetworkSpec,
+) -> Option<&'static str> {
+    if there.labels.get(CONFIG_HASH) != wanted.labels.get(CONFIG_HASH) {
+        return Some("its definition changed");
+    }
+    if there.driver == fitted.driver {
+        return None;
+    }
+    // A project that ran before `hoist swarm init` keeps running as it is until other nodes can take part.
+    let was_local = there.driver.is_empty() && wanted.driver.is_empty();
+    match (was_local, tables.nodes().len() > 1) {
+        (true, false) => None,
+        (true, true) => Some("the network must now span several nodes"),
+        (false, _) => Some("its definition changed"),
+    }
+}
+
+/// Makes a network without a driver span nodes, if the cluster is open for other nodes to join.
+fn fit(planner: &mut ProjectPlanner<'_>, wanted: &NetworkSpec, external: bool) -> NetworkSpec {
+    let mut spec = wanted.clone();
+    if external || !is_cluster(planner.tables) {
+        return spec;
+    }
+    match spec.driver.as_str() {
+        "" => {
+            spec.driver = OVERLAY_DRIVER.to_owned();
+            // On a single machine every container can be connected to every network, so allow that here too.
+            spec.attachable = true;
+        }
+        "bridge" if planner.tables.nodes().len() > 1 => planner.warn(format!(
+            "network {:?} has the driver bridge: its containers reach only those on the same node; leave the driver \
+             out, or use overlay, for one that spans nodes",
+            spec.name
+        )),
+        _ => {}
+    }
+    spec
+}

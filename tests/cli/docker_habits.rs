@@ -1,0 +1,98 @@
+//! Sequences of commands that work with Docker, and that users' scripts rely on.
+
+use std::{fs::File, process::Command};
+
+use crate::support::{HOIST, TestHost};
+
+/// Runs a command whose arguments have no spaces, and returns its output.
+#[track_caller]
+pub fn run(host: &TestHost, command: &str) -> String {
+    host.hoist(&command.split(' ').collect::<Vec<_>>()).ok().trim().to_owned()
+}
+
+fn host() -> TestHost {
+    let host = TestHost::new();
+    host.busybox();
+    host
+}
+
+#[test]
+fn containers_start_and_restart_in_the_order_of_their_names() {
+    let host = host();
+    run(&host, "create --name vpn busybox sleep 1000");
+    run(&host, "create --name app --network container:vpn busybox sleep 1000");
+    for command in ["start vpn app", "restart -t0 vpn app"] {
+        run(&host, command);
+        assert_eq!(run(&host, "exec app readlink /proc/1/ns/net"), run(&host, "exec vpn readlink /proc/1/ns/net"));
+    }
+}
+
+#[test]
+fn link_reaches_a_container_that_joins_later_from_no_network() {
+    let host = host();
+    for command in [
+        "network create own",
+        "run -d --name app --network own --link db:store busybox sleep 1000",
+        "run -d --name db --network none busybox sleep 1000",
+        "network disconnect none db",
+        "network connect own db",
+    ] {
+        run(&host, command);
+    }
+    assert!(run(&host, "exec app ping -c1 store").contains("1 packets received"));
+}
+
+#[test]
+fn cp_follows_a_chain_of_links() {
+    let host = host();
+    let script = "mkdir -p /a/b; echo text >/a/file; ln -s a/b /dir; ln -s ../next /a/b/link; ln -s ./file /a/next";
+    host.hoist(&["run", "--name", "box", "busybox", "sh", "-c", script]).ok();
+    run(&host, "cp -L box:/dir/link copy");
+    assert_eq!(std::fs::read_to_string(host.path().join("copy")).unwrap(), "text\n");
+}
+
+#[test]
+fn cp_reads_archives_with_and_without_compression() {
+    let host = host();
+    run(&host, "create --name box busybox cat /BZh");
+    for flags in ["-czf", "-cf"] {
+        // An archive of this file begins like a bzip2 stream.
+        host.write("BZh", flags);
+        assert!(
+            Command::new("tar").args([flags, "archive", "BZh"]).current_dir(host.path()).status().unwrap().success()
+        );
+        let archive = File::open(host.path().join("archive")).unwrap();
+        assert!(host.command(HOIST).args(["cp", "-", "box:/"]).stdin(archive).status().unwrap().success());
+        assert_eq!(run(&host, "start -a box"), flags);
+    }
+}
+
+#[test]
+fn ancestor_filter_finds_containers_of_committed_images() {
+    let host = host();
+    for command in ["create --name first busybox true", "commit first child", "create --name second child"] {
+        run(&host, command);
+    }
+    assert_eq!(run(&host, "ps -a -f ancestor=busybox --format {{.Names}}"), "second\nfirst");
+    assert_eq!(run(&host, "ps -a -f ancestor=child --format {{.Names}}"), "second");
+}
+
+#[test]
+fn build_argument_replaces_the_check_directive() {
+    let host = host();
+    host.write("Dockerfile", "# check=error=true\nFROM busybox as Base\n");
+    host.hoist(&["build", "."]).fails(1);
+    run(&host, "build --build-arg BUILDKIT_DOCKERFILE_CHECK=skip=all .");
+    let error = host.hoist(&["build", "--build-arg", "BUILDKIT_DOCKERFILE_CHECK=skp=all", "."]).fails(1);
+    assert!(error.contains("skp"), "{error}");
+}
+
+#[test]
+fn buildkit_request_without_a_session_builds_its_body() {
+    let host = host();
+    host.write("Dockerfile", "FROM busybox\nCOPY Dockerfile /\n");
+    let script =
+        r#"tar c Dockerfile | curl -sf --unix-socket "$0" --data-binary @- 'localhost/build?version=2&t=built'"#;
+    assert!(host.command("sh").args(["-c", script]).arg(host.socket()).output().unwrap().status.success());
+    assert!(run(&host, "run --rm built cat /Dockerfile").starts_with("FROM"));
+}
