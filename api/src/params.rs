@@ -162,6 +162,15 @@ impl QueryFilters {
         values.is_empty() || values.iter().any(fits)
     }
 
+    /// Returns a test for the filter `name`, whose values are parts of a name or regular expressions.
+    pub fn name_matcher(&self) -> impl Fn(&str) -> bool {
+        let patterns: Vec<_> = self.get("name").iter().filter_map(|value| regex::Regex::new(value).ok()).collect();
+        move |name| {
+            self.any("name", |value| name.contains(value.as_str()))
+                || patterns.iter().any(|pattern| pattern.is_match(name))
+        }
+    }
+
     /// Parses the filter as a boolean; rejects conflicting values.
     pub fn flag(&self, key: &str) -> Result<Option<bool>, ApiError> {
         let mut answer = None;

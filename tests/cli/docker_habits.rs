@@ -2,7 +2,7 @@
 
 use std::{fs::File, process::Command};
 
-use crate::support::{HOIST, TestHost};
+use crate::support::{HOIST, TestHost, wait_until};
 
 /// Runs a command whose arguments have no spaces, and returns its output.
 #[track_caller]
@@ -95,4 +95,50 @@ fn buildkit_request_without_a_session_builds_its_body() {
         r#"tar c Dockerfile | curl -sf --unix-socket "$0" --data-binary @- 'localhost/build?version=2&t=built'"#;
     assert!(host.command("sh").args(["-c", script]).arg(host.socket()).output().unwrap().status.success());
     assert!(run(&host, "run --rm built cat /Dockerfile").starts_with("FROM"));
+}
+
+#[test]
+fn a_stop_without_a_time_limit_can_be_cut_short() {
+    let host = host();
+    let script = "trap 'touch /stopping' TERM; touch /ready; for _ in $(seq 9000); do sleep 0.1; done";
+    for (name, command) in [("one", "stop -t0 one"), ("two", "rm -f two")] {
+        host.hoist(&["run", "-d", "--name", name, "busybox", "sh", "-c", script]).ok();
+        let has = |file| wait_until(|| host.hoist(&["exec", name, "ls", file]).code == 0);
+        assert!(has("/ready"));
+        let mut patient = host.command(HOIST).args(["stop", "-t", "-1", name]).spawn().unwrap();
+        assert!(has("/stopping"));
+        run(&host, command);
+        assert!(patient.wait().unwrap().success());
+    }
+}
+
+#[test]
+fn container_that_never_starts_fills_its_volumes() {
+    let host = host();
+    run(&host, "create -v filled:/bin -v empty:/etc:nocopy busybox");
+    assert_eq!(run(&host, "run --rm -v filled:/v busybox ls /v/sh"), "/v/sh");
+    assert_eq!(run(&host, "run --rm -v empty:/v busybox ls /v"), "");
+}
+
+#[test]
+fn name_filters_are_regular_expressions() {
+    let host = host();
+    for kind in ["volume", "network"] {
+        for name in ["app", "app_old"] {
+            run(&host, &format!("{kind} create {name}"));
+        }
+        assert_eq!(run(&host, &format!("{kind} ls -f name=^app$ --format {{{{.Name}}}}")), "app");
+    }
+}
+
+#[test]
+fn network_flag_takes_quoted_fields() {
+    let host = host();
+    run(&host, "network create own");
+    let sysctls = "net.ipv4.conf.IFNAME.log_martians=1,net.ipv4.conf.IFNAME.arp_ignore=2";
+    let network = format!("name=own,\"driver-opt=com.docker.network.endpoint.sysctls={sysctls}\"");
+    assert_eq!(
+        run(&host, &format!("run --rm --network {network} busybox cat /proc/sys/net/ipv4/conf/eth0/arp_ignore")),
+        "2"
+    );
 }

@@ -252,6 +252,15 @@ impl Engine {
         Ok(created)
     }
 
+    /// Fills the empty volumes of a new container from its image, which otherwise happens at its first start.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be copied; the volume then stays empty.
+    #[hoist_toolbox::boxed]
+    pub async fn fill_volumes(&self, name: &str) -> Result<()> {
+        self.inner.fill_volumes(name).await
+    }
+
     /// Starts a container; returns when its command is running.
     ///
     /// # Errors

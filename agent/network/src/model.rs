@@ -179,7 +179,7 @@ pub struct ConnectRequest {
     pub ipv4: Option<Ipv4Addr>,
     /// A static address, inside the network's subnet.
     pub ipv6: Option<Ipv6Addr>,
-    /// Additional addresses for the interface (`link_local_ips`), with the prefix length of a single host.
+    /// Additional addresses for the interface (`link_local_ips`).
     pub link_local: Vec<IpAddr>,
     /// The MAC address, such as `02:42:…`; by default it is derived from the IP address.
     pub mac: Option<MacAddress>,
@@ -262,4 +262,14 @@ pub struct DnsConfig {
     pub search: Vec<String>,
     /// `options` of resolv.conf instead of the host's.
     pub options: Vec<String>,
+}
+
+/// Returns the prefix length of an additional address. Link-local ones must reach their neighbours.
+pub(crate) fn link_local_prefix(address: IpAddr) -> u8 {
+    match address {
+        IpAddr::V4(address) if address.is_link_local() => 16,
+        IpAddr::V6(address) if address.is_unicast_link_local() => 64,
+        IpAddr::V4(_) => 32,
+        IpAddr::V6(_) => 128,
+    }
 }

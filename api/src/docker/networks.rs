@@ -50,13 +50,14 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
         }
         found.push(show(&network));
     }
+    let is_named = filters.name_matcher();
+    found.retain(|network| is_named(&network.name));
     Ok(Json(found))
 }
 
 fn fits(network: &Network, filters: &QueryFilters) -> bool {
     filters.any("driver", |value| *value == driver(network))
         && filters.any("id", |value| network.id.starts_with(value.as_str()))
-        && filters.any("name", |value| network.spec.name.contains(value.as_str()))
         && filters.any("scope", |value| value == scope(network))
         && filters.any("type", |value| network.is_predefined() == (value == "builtin"))
         && filters.labels(&network.spec.labels)

@@ -35,9 +35,10 @@ pub async fn matching(state: &ApiState, params: &QueryParams) -> Result<Vec<dto:
     let filters = params.filters()?.only(&["dangling", "driver", "label", "label!", "name"])?;
     let dangling = filters.flag("dangling")?;
     let volumes = with_volumes(state, |volumes| Ok(volumes.list())).await?;
+    let is_named = filters.name_matcher();
     let fits = |volume: &Volume| {
         filters.any("driver", |value| *value == volume.driver)
-            && filters.any("name", |value| volume.name.contains(value.as_str()))
+            && is_named(&volume.name)
             && filters.labels(&volume.labels)
             && dangling.is_none_or(|dangling| volume.users.is_empty() == dangling)
     };

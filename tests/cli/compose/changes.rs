@@ -198,3 +198,16 @@ fn network_change_that_cannot_succeed_stops_nothing() {
     }
     run(&host, "up -d");
 }
+
+#[test]
+fn create_does_not_start_a_container_that_has_exited() {
+    let host = project("services: {a: {image: busybox, command: echo ran}}");
+    run(&host, "up");
+    let started = || run(&host, "inspect -f {{.State.StartedAt}} p-a-1");
+    let before = started();
+    assert!(wait_until(|| run(&host, "up --dry-run").contains("exited")));
+    run(&host, "compose create");
+    assert_eq!(started(), before);
+    run(&host, "compose create --force-recreate");
+    assert_eq!(run(&host, "ps -a --format {{.State}}"), "created");
+}

@@ -1,6 +1,7 @@
 //! Removes containers with everything that belongs to them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hoist_proto::label;
 
@@ -11,7 +12,7 @@ use crate::events::EventActor;
 use crate::inner::EngineInner;
 use crate::model::{ContainerRemoveOptions, ContainerStatus, PruneOptions, PruneReport};
 use crate::record::ContainerRecord;
-use crate::{EngineError, Result};
+use crate::{EngineError, Result, StopTimeout};
 
 impl EngineInner {
     pub(crate) async fn remove(self: &Arc<Self>, name: &str, options: ContainerRemoveOptions) -> Result<()> {
@@ -31,7 +32,7 @@ impl EngineInner {
         handle: &Arc<ContainerHandle>,
         options: ContainerRemoveOptions,
     ) -> Result<()> {
-        let _op = handle.op.lock().await;
+        let _op = self.lock_to_stop(handle, options.force.then_some(StopTimeout::After(Duration::ZERO))).await?;
         if handle.cell().removed {
             return Ok(());
         }

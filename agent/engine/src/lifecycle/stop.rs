@@ -22,7 +22,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 impl EngineInner {
     pub(crate) async fn stop(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
-        let _op = handle.op.lock().await;
+        let _op = self.lock_to_stop(&handle, options.timeout).await?;
         if handle.status() == ContainerStatus::Restarting {
             handle.change(true, |cell| {
                 cell.care.cancel();
@@ -39,6 +39,24 @@ impl EngineInner {
         self.stop_locked(&handle, options).await?;
         self.publish(&handle, "stop", &[]);
         Ok(())
+    }
+
+    /// Takes `op`. An earlier stop holds it for its whole grace period, which a shorter `timeout` ends.
+    pub(super) async fn lock_to_stop<'h>(
+        &self,
+        handle: &'h ContainerHandle,
+        timeout: Option<StopTimeout>,
+    ) -> Result<tokio::sync::MutexGuard<'h, ()>> {
+        let mut lock = std::pin::pin!(handle.op.lock());
+        let Some(StopTimeout::After(grace)) = timeout else { return Ok(lock.await) };
+        if let Ok(guard) = tokio::time::timeout(grace, &mut lock).await {
+            return Ok(guard);
+        }
+        let is_stopping = handle.cell().stopping;
+        if is_stopping && handle.status() == ContainerStatus::Running {
+            self.signal(handle, SIGKILL_NUMBER).await?;
+        }
+        Ok(lock.await)
     }
 
     /// Stops a running container and waits for its exit; the caller holds `op`.
@@ -165,7 +183,7 @@ impl EngineInner {
 
     pub(crate) async fn restart(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
-        let _op = handle.op.lock().await;
+        let _op = self.lock_to_stop(&handle, options.timeout).await?;
         match handle.status() {
             status if status.is_up() => {
                 self.stop_locked(&handle, options).await?;

@@ -3,6 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use hoist_proto::spec::MountKind;
 use hoist_runtime::file_tree::{FileTree, TreeBind, TreeSource};
 use hoist_runtime::launch::Rootfs;
 use hoist_toolbox::blocking;
@@ -52,6 +53,29 @@ impl FileAccess<'_> {
 }
 
 impl EngineInner {
+    /// Fills the empty volumes of a new container from its image. Those that must be mounted first wait for its start.
+    pub(crate) async fn fill_volumes(&self, name: &str) -> Result<()> {
+        let handle = self.registry.find(name)?;
+        let _op = handle.lock_operation().await?;
+        let (record, volumes) = (handle.record(), &self.options.volumes);
+        if handle.cell().state.started_at.is_some() {
+            return Ok(());
+        }
+        for PlannedMount { mount, .. } in &record.mounts {
+            let is_plain = |name: &String| volumes.inspect(name).is_ok_and(|volume| volume.options.is_empty());
+            let is_filled = mount.kind == MountKind::Volume && !mount.no_copy && mount.subpath.is_none();
+            let Some(volume) = mount.source.clone().filter(|name| is_filled && is_plain(name)) else { continue };
+            let image = LayerUnion::new(self.options.images.snapshot(handle.id.as_str()).await?.lower);
+            let store = volumes.clone();
+            if image.is_dir(&mount.target)
+                && let Some(first) = blocking(move || store.first_copy(&volume, None)).await?
+            {
+                super::files::populate(self, &record, &mount.target, first).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the root of a stopped container's files; the caller holds `op`. A mount whose source is unavailable is
     /// left out, unless the access needs it.
     pub(crate) async fn open_stopped_files(&self, handle: &ContainerHandle, access: FileAccess<'_>) -> Result<OwnedFd> {

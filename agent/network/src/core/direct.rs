@@ -15,7 +15,7 @@ use super::{ActiveNetwork, NetworkBackend, NetworkCore, bridge, refused, refused
 use crate::error::Error;
 use crate::ident;
 use crate::ipam::{self, AddressAllocator};
-use crate::model::{Endpoint, Network};
+use crate::model::{Endpoint, Network, link_local_prefix};
 use crate::netlink::{IpVlanFlags, IpVlanMode, MacvlanMode, NetlinkBatch, Rtnl, StackedLink, StackedLinkKind};
 use crate::settings::{EndpointSettings, check_interface_name, mtu};
 use crate::subnet::Subnet;
@@ -316,7 +316,7 @@ fn link(
             inside.add_address(made.index, address.into(), prefix);
         }
         for address in &endpoint.request.link_local {
-            inside.add_address(made.index, *address, if address.is_ipv6() { 128 } else { 32 });
+            inside.add_address(made.index, *address, link_local_prefix(*address));
         }
         inside.set_up(&name);
         live.rtnl.send(inside).map_err(refused_batch(action()))?;

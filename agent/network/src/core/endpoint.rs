@@ -9,7 +9,7 @@ use super::{ActiveNetwork, BridgeState, NamespaceResources, NetworkBackend, Netw
 use crate::error::Error;
 use crate::ipam::AddressAllocator;
 use crate::mac::MacAddress;
-use crate::model::{ConnectRequest, Endpoint, Network};
+use crate::model::{ConnectRequest, Endpoint, Network, link_local_prefix};
 use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
 use crate::sandbox::{VethPair, create_veth_pair};
 use crate::settings::{EndpointSettings, check_interface_name};
@@ -329,7 +329,7 @@ fn link(
             inside.add_address(index, address.into(), prefix);
         }
         for address in &endpoint.request.link_local {
-            inside.add_address(index, *address, if address.is_ipv6() { 128 } else { 32 });
+            inside.add_address(index, *address, link_local_prefix(*address));
         }
         inside.set_up(&name);
         live.rtnl.send(inside).map_err(refused_batch(action()))?;

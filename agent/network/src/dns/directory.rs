@@ -195,7 +195,11 @@ impl DnsDirectory {
         let linked = links.filter_map(|link| state.zones.get(&link.network)?.names.get(&link.name));
         let mut entries: Vec<&NameOwner> = linked.flatten().collect();
         if entries.is_empty() {
-            entries = zones().filter_map(|z| z.names.get(&name)).flatten().collect();
+            // One network answers, as in Docker: on another, the name may be that of a different project's service.
+            let known = zones().filter_map(|zone| Some((&zone.network_name, zone.names.get(&name)?)));
+            let has_family = |owner: &NameOwner| owner.addresses.iter().any(|address| address.is_ipv6() == v6);
+            let first = known.min_by_key(|(network, owners)| (!owners.iter().any(has_family), *network));
+            entries = first.into_iter().flat_map(|(_, owners)| owners).collect();
         }
         if entries.is_empty() {
             let qualified = |z: &NetworkZone| {
@@ -281,6 +285,14 @@ mod tests {
                 addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ")
             }
         }
+    }
+
+    #[test]
+    fn name_on_several_networks_resolves_on_the_first() {
+        let d = directory();
+        d.join(&endpoint("c4", "front", &["db"], "10.0.0.4"));
+        assert_eq!(names(&d, "c2", "db"), "10.0.1.4");
+        assert_eq!(names(&d, "c2", "db.front-name"), "10.0.0.4");
     }
 
     #[test]

@@ -51,7 +51,7 @@ fn requested_endpoint_settings_are_applied() {
         assert_eq!(names, ["eth0", "wan"], "connected by priority");
         let inside = TestNamespace::new(&attached.sandbox.path);
         let wan = inside.ip("addr show wan");
-        for part in ["mtu 1400", "02:aa:bb:cc:dd:ee", "10.5.1.7/16", "169.254.7.7/32", "fd00:5::77/64"] {
+        for part in ["mtu 1400", "02:aa:bb:cc:dd:ee", "10.5.1.7/16", "169.254.7.7/16", "fd00:5::77/64"] {
             assert!(wan.contains(part), "{part}: {wan}");
         }
         let given = wan.lines().find(|l| l.contains("fd00:5::77")).unwrap();

@@ -27,6 +27,10 @@ pub async fn create(
     if let Some(size) = size {
         state.engine.set_initial_terminal_size(made.id.as_str(), size)?;
     }
-    let warnings = translated.warnings.into_iter().chain(made.warnings).collect();
+    let mut warnings: Vec<_> = translated.warnings.into_iter().chain(made.warnings).collect();
+    // A container that only provides volumes to others is never started.
+    if let Err(error) = state.engine.fill_volumes(made.id.as_str()).await {
+        warnings.push(format!("cannot fill the volumes from the image; the start tries again: {}", error.message()));
+    }
     Ok((StatusCode::CREATED, Json(ContainerCreateResponse { id: made.id.to_string(), warnings })))
 }

@@ -63,7 +63,6 @@ pub(super) fn is_used(state: &ApiState, network: &ClusterNetwork) -> bool {
 pub(super) fn matches_filters(network: &ClusterNetwork, filters: &QueryFilters) -> bool {
     filters.any("driver", |value| value == OVERLAY_DRIVER)
         && filters.any("id", |value| network.id.as_str().starts_with(value.as_str()))
-        && filters.any("name", |value| network.spec.name.contains(value.as_str()))
         && filters.any("scope", |value| value == "swarm")
         && filters.any("type", |value| value == "custom")
         && filters.labels(&network.spec.labels)

@@ -72,7 +72,7 @@ fn network(text: &str) -> Result<(String, EndpointSettings), SpecError> {
         return Ok((text.to_owned(), settings));
     }
     let (mut name, mut ip, mut ip6, mut link_local) = (None, None, None, Vec::new());
-    for field in text.split(',') {
+    for field in hoist_toolbox::split_quoted_paths(text) {
         let (key, value) = field.split_once('=').ok_or_else(|| fail(format!("{field:?} is not KEY=VALUE")))?;
         match key.trim().to_ascii_lowercase().as_str() {
             "name" => name = Some(value.to_owned()),

@@ -18,7 +18,10 @@ pub async fn ls(context: &Context, flags: &LsArgs) -> CommandResult {
     projects.retain(|project| flags.all || running(project));
     for filter in &flags.filters {
         match filter.split_once('=') {
-            Some(("name", pattern)) => projects.retain(|project| project.name.contains(pattern)),
+            Some(("name", pattern)) => {
+                let pattern = regex::Regex::new(pattern);
+                projects.retain(|project| pattern.as_ref().is_ok_and(|pattern| pattern.is_match(&project.name)));
+            }
             _ => {
                 return Err(Failure::new(format!("invalid filter {filter:?}"))
                     .hint("the only supported filter is name=PATTERN"));

@@ -248,6 +248,9 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
     spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
+    if changed && !running && tasks.values().all(|task| task.status.state.is_final()) {
+        spec.lifecycle = ServiceLifecycle::Created;
+    }
     if changed {
         // A release whose update is paused has failed, so a rollback still returns to the one before it.
         if there.previous.is_none() || there.update.as_ref().is_none_or(|update| update.state != UpdateState::Paused) {
@@ -389,7 +392,7 @@ fn containers(
     recreate: Option<&str>,
 ) {
     let count = slots(service.spec.mode);
-    let running = service.spec.lifecycle == ServiceLifecycle::Running;
+    let running = !planner.options.no_start;
     // A job's completed slot stays completed, unless everything is recreated.
     let job = matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob);
     let missing = if tasks.is_empty() { "it does not exist".to_owned() } else { format!("scaled to {count}") };

@@ -105,7 +105,7 @@ pub fn network(flag: &'static str, text: &str) -> Result<NetworkTarget, SpecErro
         text.clone_into(&mut network.target);
         return Ok(network);
     }
-    for field in text.split(',') {
+    for field in hoist_toolbox::split_quoted_paths(text) {
         match field.split_once('=') {
             Some(("name", value)) => value.clone_into(&mut network.target),
             Some(("alias", value)) => network.aliases.push(value.to_owned()),
