@@ -142,3 +142,35 @@ fn network_flag_takes_quoted_fields() {
         "2"
     );
 }
+
+#[test]
+fn prune_by_type_empties_cache_mounts() {
+    let host = host();
+    host.write("Dockerfile", "FROM busybox\nRUN --mount=type=cache,target=/cache mkdir /cache/once\n");
+    run(&host, "build .");
+    host.hoist(&["build", "--no-cache", "."]).fails(1);
+    run(&host, "builder prune -f --filter type=exec.cachemount");
+    run(&host, "build --no-cache .");
+}
+
+#[test]
+fn restart_by_hand_resets_the_count_of_restarts() {
+    let host = host();
+    host.hoist(&[
+        "run",
+        "-d",
+        "--name",
+        "box",
+        "--restart",
+        "always",
+        "busybox",
+        "sh",
+        "-c",
+        "mkdir /once || sleep 1000",
+    ])
+    .ok();
+    let state = || run(&host, "inspect -f {{.State.Status}},{{.RestartCount}} box");
+    assert!(wait_until(|| state() == "running,1"));
+    run(&host, "restart -t0 box");
+    assert_eq!(state(), "running,0");
+}

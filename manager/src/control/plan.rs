@@ -79,6 +79,14 @@ pub(crate) struct PlanningFacts {
 }
 
 impl PlanningFacts {
+    /// Returns whether a task has ended on this node, and its container is gone.
+    fn lacks_container_of(&self, task: &Task) -> bool {
+        self.missing.is_some()
+            && task.node == self.node
+            && task.status.state.is_final()
+            && task.status.container_id.as_ref().is_none_or(|id| !self.network_counts.contains_key(id))
+    }
+
     /// Returns whether the node that received the request is known to lack the object.
     pub(crate) fn lacks(&self, kind: ResourceKind, name: &str) -> bool {
         self.missing.as_ref().is_some_and(|missing| missing.contains(&(kind, name.to_owned())))

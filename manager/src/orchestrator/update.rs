@@ -145,6 +145,9 @@ fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSl
     if service.spec.lifecycle == ServiceLifecycle::Running
         && let Some(dependency) = tasks::updated_dependency(context.tables, service, task)
         && task.desired == TaskState::Running
+        // What a user has stopped stays stopped, and what could not start again keeps running.
+        && task.status.state != TaskState::Shutdown
+        && !tasks::has_stopped_dependency(context.tables, service)
     {
         // The successor is created once this task has stopped, and takes over its container.
         let cause = format!("{} was updated", tasks::short_name(dependency));

@@ -137,6 +137,18 @@ pub(crate) fn may_start(tables: &Tables, service: &Service) -> bool {
     waited_for(service).all(|dependency| dependency_state(tables, dependency) == DependencyState::Met)
 }
 
+/// Whether the service could only start after a user has started one of its dependencies.
+pub(crate) fn has_stopped_dependency(tables: &Tables, service: &Service) -> bool {
+    waited_for(service).any(|dependency| match tables.services().named(&dependency.service) {
+        None => dependency.required,
+        Some(other) => {
+            let is_stopped =
+                |task: &&Task| task.status.state == TaskState::Shutdown && task.spec_hash == other.spec_hash;
+            other.spec.lifecycle != ServiceLifecycle::Running || current(tables, other).iter().any(is_stopped)
+        }
+    })
+}
+
 /// Returns what the service waits for: everything that it depends on, or only its own preparation when it starts alone.
 pub(crate) fn waited_for(service: &Service) -> impl Iterator<Item = &ServiceDependency> {
     service.spec.depends_on.iter().filter(|dependency| dependency.own || !service.spec.start_alone)

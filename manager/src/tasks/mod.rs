@@ -22,8 +22,8 @@ pub(crate) use definition::{
     is_changing_image, is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, with_rollback,
 };
 pub(crate) use dependency::{
-    DependencyState, can_await_dependencies, dependency_state, is_surplus, may_start, started_with, stops_after_others,
-    updated_dependency, waited_for,
+    DependencyState, can_await_dependencies, dependency_state, has_stopped_dependency, is_surplus, may_start,
+    started_with, stops_after_others, updated_dependency, waited_for,
 };
 pub(crate) use lost::{
     PredecessorState, displayed, is_exclusive, is_lost, is_unreachable, may_be_running, orphan_tasks, predecessor,

@@ -211,3 +211,37 @@ fn create_does_not_start_a_container_that_has_exited() {
     run(&host, "compose create --force-recreate");
     assert_eq!(run(&host, "ps -a --format {{.State}}"), "created");
 }
+
+#[test]
+fn no_recreate_applies_the_file_to_a_service_without_containers() {
+    let host = project("services: {a: {IDLE, hostname: old}}");
+    run(&host, "up -d");
+    write_project(&host, "services: {a: {IDLE, hostname: new}}");
+    for (command, hostname) in [("inspect p-a-1", "old"), ("rm p-a-1", "new")] {
+        for command in ["compose stop", command, "up -d --no-recreate"] {
+            run(&host, command);
+        }
+        assert_eq!(run(&host, "exec p-a-1 hostname"), hostname);
+    }
+}
+
+#[test]
+fn updated_dependency_neither_starts_nor_strands_its_dependents() {
+    let host = project(
+        "services:
+  db: {IDLE}
+  cache: {IDLE}
+  web: {IDLE, links: [db], depends_on: [cache]}
+  halted: {IDLE, links: [db]}
+  witness: {IDLE, links: [db]}",
+    );
+    for command in ["up -d", "stop p-halted-1", "compose stop cache"] {
+        run(&host, command);
+    }
+    assert!(wait_until(|| run(&host, "up --dry-run halted").contains("it is stopped")));
+    let pid = |service| run(&host, &format!("inspect -f {{{{.State.Pid}}}} p-{service}-1"));
+    let (web, witness) = (pid("web"), pid("witness"));
+    run(&host, "up -d --force-recreate db");
+    assert!(wait_until(|| ![witness.as_str(), "0"].contains(&pid("witness").as_str())));
+    assert_eq!([pid("web"), pid("halted")], [web.as_str(), "0"]);
+}

@@ -197,7 +197,8 @@ impl<W: BuildBackend> Builder<W> {
                 let old = options.unused_for.is_none_or(|age| now() - modified >= age.cast_signed());
                 let meant = (options.ids.is_empty() || options.ids.contains(&id))
                     && (options.kinds.is_empty() || options.kinds.iter().any(|kind| kind == CACHE_MOUNT_TYPE));
-                if old && meant && (options.all || !options.ids.is_empty()) && shared.mounts.remove(&path)? {
+                let is_requested = options.all || !options.ids.is_empty() || !options.kinds.is_empty();
+                if old && meant && is_requested && shared.mounts.remove(&path)? {
                     removed.push(id);
                     reclaimed += size;
                 }

@@ -192,6 +192,7 @@ impl EngineInner {
             ContainerStatus::Restarting => handle.cell().care.cancel(),
             _ => {}
         }
+        handle.cell().state.restart_count = 0;
         self.start_locked(&handle).await?;
         self.publish(&handle, "restart", &[]);
         Ok(())

@@ -236,7 +236,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     };
     let tasks = current(planner, &there);
     let cause = recreate_cause(planner, wanted, &there, &mut spec, &tasks);
-    if planner.options.no_recreate {
+    if planner.options.no_recreate && !tasks.values().all(|task| planner.known.lacks_container_of(task)) {
         if slots(spec.mode) > slots(there.spec.mode) && spec_hash(&spec) != there.spec_hash {
             planner.warn(format!(
                 "the new containers of service {:?} get its running definition; run \"hoist up\" to apply the changes",
