@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
-    spec::{ProjectEvent, PullPolicy, ResourceKind, TaskImage},
+    spec::{ContainerSpec, ProjectEvent, PullPolicy, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
@@ -61,6 +61,12 @@ pub trait ImageSource: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Option<TaskImage>> + Send + 'a>> {
         let _ = (image, at);
         Box::pin(std::future::ready(None))
+    }
+
+    /// Checks that this machine accepts a container's settings. The error is for users.
+    fn check_settings(&self, container: &ContainerSpec) -> Result<(), String> {
+        let _ = container;
+        Ok(())
     }
 
     /// Returns how long ago an image on this machine was last given a name.

@@ -15,7 +15,7 @@ use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label::PROJECT,
-    spec::{ProjectEvent, ResourceKind, TaskImage},
+    spec::{ContainerSpec, ProjectEvent, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
@@ -145,6 +145,12 @@ impl ImageSource for LocalImages {
         at: Option<&'a NodeId>,
     ) -> Pin<Box<dyn Future<Output = Option<TaskImage>> + Send + 'a>> {
         Box::pin(async move { self.member.get()?.resolve_task_image(image, at).await })
+    }
+
+    fn check_settings(&self, container: &ContainerSpec) -> Result<(), String> {
+        // The agent fills in templates.
+        let hostname = container.hostname.clone().filter(|name| !name.contains("{{"));
+        self.engine.check_settings(ContainerSpec { hostname, ..container.clone() }).map_err(|error| error.message())
     }
 
     fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {

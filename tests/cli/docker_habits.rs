@@ -174,3 +174,33 @@ fn restart_by_hand_resets_the_count_of_restarts() {
     run(&host, "restart -t0 box");
     assert_eq!(state(), "running,0");
 }
+
+#[test]
+fn pattern_of_directories_or_archives_needs_no_slash_at_its_destination() {
+    let host = host();
+    let script = "mkdir d1 d2; touch d1/a d2/b; tar -C d1 -cf 1.tar a; tar -C d2 -cf 2.tar b";
+    assert!(host.command("sh").args(["-ec", script]).status().unwrap().success());
+    host.write("Dockerfile", "FROM busybox\nCOPY d? /x\nADD *.tar /y\nRUN ls /x/a /x/b /y/a /y/b\n");
+    run(&host, "build .");
+    for step in ["COPY *.tar /x", "ADD d?/* /x"] {
+        host.write("Dockerfile", &format!("FROM busybox\n{step}\n"));
+        assert!(host.hoist(&["build", "."]).fails(1).contains("must be a directory"), "{step}");
+    }
+}
+
+#[test]
+fn build_steps_know_the_target_stage_and_their_host_name() {
+    let host = host();
+    host.write(
+        "Dockerfile",
+        "FROM busybox AS first
+ARG TARGETSTAGE
+RUN --network=none --mount=type=secret,id=key,ro echo $TARGETSTAGE $(grep -c $(hostname) /etc/hosts) >/seen
+COPY --from=optional / /
+FROM first",
+    );
+    for (flag, seen) in [("--target=first", "first 1"), ("-q", "default 1")] {
+        run(&host, &format!("build {flag} --build-context optional=docker-image://scratch -t built ."));
+        assert_eq!(run(&host, "run --rm built cat /seen"), seen);
+    }
+}

@@ -146,7 +146,7 @@ impl<W: BuildBackend> Builder<W> {
         let local = Platform::host();
         let mut graphs = Vec::new();
         for (number, platform) in platforms.iter().enumerate() {
-            let global = GlobalScope::new(&file, &request.args, platform, &local)?;
+            let global = GlobalScope::for_stage(&file, &request.args, platform, &local, request.target.as_deref())?;
             let plan = StagePlan::new(&file, &global, request.contexts.keys().cloned(), request.target.as_deref())?;
             if number == 0 {
                 for name in global.unused(&file) {

@@ -222,6 +222,14 @@ impl Engine {
         &self.inner.events
     }
 
+    /// Checks the settings of a container that do not depend on images, mounts or other containers.
+    ///
+    /// # Errors
+    /// Those with which [`create`](Self::create) would refuse them.
+    pub fn check_settings(&self, spec: ContainerSpec) -> Result<()> {
+        self.inner.check_settings(spec)
+    }
+
     /// Creates a container from an image that exists locally. If this fails, nothing is left behind.
     ///
     /// # Errors

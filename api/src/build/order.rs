@@ -58,7 +58,8 @@ fn plan_for(
 ) -> Result<(GlobalScope, StagePlan), dockerfile::Error> {
     let local = Platform::host();
     let target = platform.and_then(|platform| platform.parse().ok());
-    let global = GlobalScope::new(file, &order.args, &target.unwrap_or_else(|| local.clone()), &local)?;
+    let global =
+        GlobalScope::for_stage(file, &order.args, target.as_ref().unwrap_or(&local), &local, order.target.as_deref())?;
     let plan = StagePlan::new(file, &global, order.contexts.keys().cloned(), order.target.as_deref())?;
     Ok((global, plan))
 }

@@ -245,3 +245,22 @@ fn updated_dependency_neither_starts_nor_strands_its_dependents() {
     assert!(wait_until(|| ![witness.as_str(), "0"].contains(&pid("witness").as_str())));
     assert_eq!([pid("web"), pid("halted")], [web.as_str(), "0"]);
 }
+
+#[test]
+fn setting_that_the_engine_rejects_leaves_the_old_container_running() {
+    let host = project("services: {a: {IDLE}}");
+    run(&host, "up -d");
+    let before = run(&host, "ps -q");
+    for setting in ["cap_add: [NOSUCH]", "logging: {driver: nosuch}", "cpus: 9999", "runtime: nosuch"] {
+        write_project(&host, &format!("services: {{a: {{IDLE, {setting}}}}}"));
+        host.hoist(&["up", "-d"]).fails(1);
+        assert_eq!(run(&host, "ps -q"), before, "{setting}");
+    }
+}
+
+#[test]
+fn host_port_zero_is_any_free_port() {
+    let host = project("services: {a: {IDLE, ports: ['0:80']}, b: {IDLE, ports: [{published: 0, target: 80}]}}");
+    run(&host, "up -d");
+    assert_ne!(run(&host, "compose port a 80"), run(&host, "compose port b 80"));
+}

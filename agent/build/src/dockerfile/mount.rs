@@ -108,7 +108,8 @@ pub(super) fn mount(value: &FlagValue<'_>, span: Span) -> Result<MountFlag, Erro
     if let (Some((_, at)), true) = (required, ["bind", "cache", "tmpfs"].contains(&name.as_str())) {
         return Err(Error::at(at, format!("found required on a {name} mount, expected it on secret or ssh only")));
     }
-    if let (Some((_, at)), true) = (read_only, ["tmpfs", "secret", "ssh"].contains(&name.as_str())) {
+    // These mounts have a fixed mode, which may be repeated.
+    if let ("tmpfs", Some((true, at))) | ("secret" | "ssh", Some((false, at))) = (name.as_str(), read_only) {
         return Err(Error::at(at, format!("found ro or rw on a {name} mount, expected it on bind or cache only")));
     }
     if let Some((key, at)) = options.left() {

@@ -97,12 +97,31 @@ impl GlobalScope {
         target: &Platform,
         build: &Platform,
     ) -> Result<Self, Error> {
+        Self::for_stage(file, build_args, target, build, None)
+    }
+
+    /// Like [`new`](Self::new), for a build of the stage that `--target` names instead of the last one.
+    ///
+    /// # Errors
+    /// The same as for [`new`](Self::new).
+    pub fn for_stage(
+        file: &Dockerfile,
+        build_args: &BTreeMap<String, String>,
+        target: &Platform,
+        build: &Platform,
+        stage: Option<&str>,
+    ) -> Result<Self, Error> {
         let chosen = build_args.get("BUILDKIT_SYNTAX").map(String::as_str);
         file.directives.check_frontend(chosen).map_err(|error| match chosen {
             Some(_) => error,
             None => error.in_file(&file.name),
         })?;
-        let mut values = BTreeMap::new();
+        let last = file.instructions.iter().rev().find_map(|instruction| match &instruction.kind {
+            InstructionKind::From(from) => Some(from.alias.as_ref().map_or("default", |(_, name)| &name.text)),
+            _ => None,
+        });
+        let stage = stage.filter(|name| !name.is_empty()).or(last).unwrap_or_default();
+        let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage.to_owned())]);
         for (prefix, platform) in [("TARGET", target), ("BUILD", build)] {
             values.insert(format!("{prefix}PLATFORM"), platform.to_string());
             values.insert(format!("{prefix}OS"), platform.os.clone());

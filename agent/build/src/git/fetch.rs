@@ -110,7 +110,8 @@ impl GitSource {
         self.check()?;
         let git = |args: Vec<String>| async move { self.git(access, Some(into), args).await };
         let words = |args: &[&str]| args.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        git(words(&["init", "--quiet", "."])).await?;
+        let format = if commit.len() == 64 { &["--object-format=sha256"][..] } else { &[] };
+        git(words(&[&["init", "--quiet"], format, &["."]].concat())).await?;
         git(words(&["remote", "add", "origin", "--", &self.url])).await?;
         let wanted = self.requested_ref();
         let shallow = git(words(&["fetch", "--quiet", "--depth", "1", "--no-tags", "origin", "--", wanted])).await;

@@ -274,6 +274,9 @@ impl GraphLowerer<'_> {
             }
             dockerfile::StageOrigin::Context(name) => match named(self.request, name) {
                 Some((key, NamedContext::Directory(_))) => return Ok(FileOrigin::Context(Some(key.clone()))),
+                Some((_, NamedContext::Image(reference))) if reference == "scratch" => {
+                    return Ok(FileOrigin::Tree(None));
+                }
                 Some((_, NamedContext::Image(reference))) => (reference.clone(), false),
                 None => {
                     return Err(self.instruction_error(instruction, format!("build context {name:?} does not exist")));
@@ -321,7 +324,7 @@ pub(crate) fn references(file: &Dockerfile, plan: &StagePlan, request: &BuildReq
         let reference = match origin {
             dockerfile::StageOrigin::Image { reference, .. } => reference.clone(),
             dockerfile::StageOrigin::Context(name) => match named(request, name) {
-                Some((_, NamedContext::Image(reference))) => reference.clone(),
+                Some((_, NamedContext::Image(reference))) if reference != "scratch" => reference.clone(),
                 _ => return,
             },
             _ => return,

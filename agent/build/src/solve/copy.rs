@@ -105,7 +105,13 @@ impl<W: BuildBackend> GraphSolver<W> {
                 let source = self.contexts.get(name.as_deref())?;
                 Ok((source.open()?, source.ignore.clone(), true))
             }
-            FileOrigin::Tree(None) => Err(BuildError::NotFound("scratch has no files to copy".into())),
+            FileOrigin::Tree(None) => {
+                // An empty stage is the usual default for an optional context.
+                let empty = self.shared.scratch.join("empty");
+                let fail = |error| BuildError::io("open", &empty, error);
+                fs_err::create_dir_all(&empty).map_err(fail)?;
+                Ok((ConfinedRoot::at(&empty).map_err(fail)?, None, false))
+            }
             FileOrigin::Tree(Some(id)) => {
                 let tree = self.trees[*id].get();
                 let tree = tree.ok_or_else(|| {
@@ -186,11 +192,8 @@ impl<W: BuildBackend> GraphSolver<W> {
             };
             for selection in &chosen.selections {
                 let found = selection.sources;
-                if found > 1 && !to.directory && !tree.is_dir(&to.path) {
-                    return Err(BuildError::Request(format!(
-                        "the pattern matches {found} files, so the destination must be a directory: write it with a / at its end"
-                    )));
-                }
+                // After a directory or an archive, the destination is a directory. Files would overwrite each other.
+                let needs_directory = found > 1 && !to.directory;
                 // If there are several files, each may be an archive.
                 let parts = if step.unpack && found > 1 {
                     selection.split().into_iter().map(Arc::new).collect()
@@ -207,6 +210,14 @@ impl<W: BuildBackend> GraphSolver<W> {
                             && self.unpack_if_archive(&from, &part, &tree, (&to, step.chown.is_some())).await?)
                     {
                         continue;
+                    }
+                    if needs_directory
+                        && !tree.is_dir(&to.path)
+                        && part.split().first().is_none_or(|first| first.single_file)
+                    {
+                        return Err(BuildError::Request(format!(
+                            "the pattern matches {found} files, so the destination must be a directory: write it with a / at its end"
+                        )));
                     }
                     let (from, tree, to) = (Arc::clone(&from), Arc::clone(&tree), to.clone());
                     let cancel = self.cancel.clone();

@@ -72,10 +72,7 @@ impl<W: BuildBackend> GraphSolver<W> {
                     })?,
             ),
         };
-        let name = remote.url.split(['?', '#']).next().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
-        if name.is_empty() || remote.url.splitn(4, '/').count() < 4 {
-            return Err(BuildError::Request(format!("cannot determine a file name from {}", remote.url)));
-        }
+        let name = file_name(&remote.url);
         let dir = &self.shared.scratch;
         let file = tempfile::Builder::new()
             .prefix("download-")
@@ -145,5 +142,20 @@ impl<W: BuildBackend> GraphSolver<W> {
         let (tree, to, name) = (Arc::clone(tree), to.clone(), download.name.clone());
         let modified = download.modified.unwrap_or(0);
         blocking(move || write_file(&tree, &to, &name, &file.into(), 0o600, modified)).await
+    }
+}
+
+/// Returns the name that a download gets in a directory: the last part of its path, or Docker's placeholder.
+fn file_name(url: &str) -> &str {
+    let path = url.split(['?', '#']).next().and_then(|address| address.splitn(4, '/').nth(3)).unwrap_or_default();
+    path.rsplit('/').find(|part| !matches!(*part, "" | "." | "..")).unwrap_or("__unnamed__")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_url_has_a_file_name() {
+        let urls = ["http://host/a/b.txt?c=/d", "http://host/latest/", "http://host/", "http://host"];
+        assert_eq!(urls.map(super::file_name), ["b.txt", "latest", "__unnamed__", "__unnamed__"]);
     }
 }

@@ -1,6 +1,6 @@
 //! The network of a build command.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use hoist_build::{NetworkChoice, RunRequest};
@@ -78,6 +78,10 @@ async fn hosts(place: &BuildStepSandbox<'_>, spec: &ContainerSpec, endpoints: &[
                 })?
             };
         extra.push((name.clone(), address));
+    }
+    if endpoints.is_empty() {
+        // Build tools look up their own host name, also without a network of their own.
+        extra.push((hostname(place.request).to_owned(), Ipv4Addr::LOCALHOST.into()));
     }
     if spec.network_mode == NetworkMode::Host {
         let mut text = std::fs::read_to_string("/etc/hosts").unwrap_or_default();

@@ -48,6 +48,14 @@ impl EngineInner {
         }
     }
 
+    pub(crate) fn check_settings(&self, mut spec: ContainerSpec) -> Result<()> {
+        self.options.defaults.fill(&mut spec);
+        crate::spec::check_limits(&spec, &self.options.cgroup_parent)?;
+        check(&spec)?;
+        self.choose_runtime(&mut spec)?;
+        check_limits_and_profiles(&spec)
+    }
+
     async fn create_all(
         self: &Arc<Self>,
         id: &ContainerId,
@@ -80,13 +88,7 @@ impl EngineInner {
             _ => hoist_toolbox::host_name(),
         };
         let effective = effective(&spec, &image.config.config, id, &shared_name)?;
-        // Reports invalid limits and profiles now, not at the first start.
-        limits(&spec.resources, spec.oom_kill_disable, &find_blocks(&spec.resources))?;
-        let capabilities = capabilities(&spec.security)?;
-        if spec.security.seccomp != SeccompChoice::Default {
-            seccomp(&spec.security.seccomp, spec.security.privileged, &capabilities)?;
-        }
-        crate::logging::check(&spec.logging)?;
+        check_limits_and_profiles(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
         // The scheduler has already placed a task on the node that has its volumes.
@@ -240,6 +242,17 @@ impl EngineInner {
         }
         Ok(())
     }
+}
+
+/// Reports invalid limits, profiles and log settings at creation, not at the first start.
+fn check_limits_and_profiles(spec: &ContainerSpec) -> Result<()> {
+    limits(&spec.resources, spec.oom_kill_disable, &find_blocks(&spec.resources))?;
+    let capabilities = capabilities(&spec.security)?;
+    if spec.security.seccomp != SeccompChoice::Default {
+        seccomp(&spec.security.seccomp, spec.security.privileged, &capabilities)?;
+    }
+    crate::logging::check(&spec.logging)?;
+    Ok(())
 }
 
 /// Parses the only supported storage option: the maximum size of a container's own files, in bytes.

@@ -396,7 +396,6 @@ pub fn invalid_dockerfiles_are_rejected() {
             ("COPY --chown=nobodyx a.txt /", "nobodyx"),
             ("COPY --from=$X a b", "--from, which does not expand variables"),
             ("ADD --checksum=md5:00 http://127.0.0.1:1/x /", "expected sha256:"),
-            ("ADD http://127.0.0.1:1 /d/", "cannot determine a file name"),
             ("ADD https://127.0.0.1/x.git?brunch=a /", "did you mean branch?"),
             ("ONBUILD ONBUILD RUN true", "found ONBUILD in ONBUILD"),
             ("ONBUILD FROM x", "found FROM in ONBUILD"),

@@ -48,7 +48,7 @@ fn publish(text: &str) -> Result<Vec<(String, PortBinding)>, SpecError> {
     let inside = range(inside).map_err(fail)?;
     let binding = |host_port: String| PortBinding { host_ip: ip.to_owned(), host_port };
     let name = |port: u16| format!("{port}/{protocol}");
-    if outside.is_empty() {
+    if matches!(outside, "" | "0") {
         return Ok(inside.map(|port| (name(port), binding(String::new()))).collect());
     }
     let outside_range = range(outside).map_err(fail)?;

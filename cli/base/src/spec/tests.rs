@@ -79,7 +79,8 @@ fn port_flags_map_to_the_create_body() {
         error("hoist run -p 1-3:80-81 x"),
         r#"invalid value "1-3:80-81" for --publish: 3 host ports do not match 2 container ports"#
     );
-    assert_eq!(error("hoist run -p 0:80 x"), r#"invalid value "0:80" for --publish: "0" is not a port"#);
+    assert_eq!(body("hoist run -p 0:80 x"), body("hoist run -p 80 x"));
+    assert_eq!(error("hoist run -p 80:0 x"), r#"invalid value "80:0" for --publish: "0" is not a port"#);
     assert_eq!(
         error("hoist run -p 80/icmp x"),
         r#"invalid value "80/icmp" for --publish: "icmp" is not tcp, udp or sctp"#

@@ -22,6 +22,7 @@ use crate::control::{
     ControlApi, ControlError, RequiredImage,
     plan::{PlanningFacts, PreparedPlan, plan},
 };
+use crate::{networks::is_cluster, revisions};
 
 /// A parsed and validated `up` request.
 pub(super) struct PreparedUpRequest {
@@ -202,6 +203,24 @@ impl ControlApi {
         self.inner.store.view(|tables| plan(tables, &prepared.desired, &prepared.options, &prepared.known))
     }
 
+    /// Refuses settings that the engine would reject after the old container is gone. In a cluster, another node may
+    /// accept them.
+    fn check_replacements(&self, planned: &PreparedPlan) -> Result<(), ControlError> {
+        if self.inner.store.view(is_cluster) {
+            return Ok(());
+        }
+        let recreates = planned.plan.steps.iter().filter(|step| step.action == PlanAction::Recreate);
+        let keys: BTreeSet<&str> = recreates.filter_map(|step| step.service.as_deref()).collect();
+        let specs = planned.writes.services.iter().map(|service| (revisions::key(&service.spec), &service.spec));
+        let mut problems = Vec::new();
+        for (key, spec) in specs.filter(|(key, _)| keys.contains(key)) {
+            if let Err(error) = self.inner.images.check_settings(&spec.task.container) {
+                problems.push(format!("service {key:?}: {error}"));
+            }
+        }
+        if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
+    }
+
     /// Fetches the images of containers that will be created, so that nothing is stopped when an image cannot be
     /// fetched.
     pub(super) async fn fetch(
@@ -210,6 +229,7 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
+        self.check_replacements(&planned)?;
         let mut sent = prepared.known.sent_files.iter().flatten();
         if let Some((path, _)) = sent.find(|(_, files)| !prepared.known.file_images.contains_key(&files.image)) {
             return Err(ControlError::invalid(format!("the files of {path} have not arrived; run the command again")));

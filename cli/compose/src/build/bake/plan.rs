@@ -334,7 +334,7 @@ mod tests {
               tags = ["app"]
               contexts = { base = "target:base" }
             }
-            target "docs" { tags = ["docs"] }
+            target "docs" { tags = ["docs", ""] }
             target "one" { inherits = ["two"] }
             target "two" { inherits = ["one"] }
             target "left" { contexts = { r = "target:right" } }

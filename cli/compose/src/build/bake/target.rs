@@ -87,7 +87,7 @@ impl BakeTarget {
     ///
     /// # Errors
     /// Returns an error if the attribute is unknown or the value has the wrong type.
-    pub fn set(&mut self, name: &str, value: Value) -> Result<(), Failure> {
+    pub fn set(&mut self, name: &str, mut value: Value) -> Result<(), Failure> {
         let (name, kind) = attribute(name)?;
         if value.is_null() {
             return Ok(());
@@ -110,6 +110,10 @@ impl BakeTarget {
                 "{name} must be {wanted}, not {}",
                 super::eval::describe_value(&value)
             )));
+        }
+        if let Value::Array(items) = &mut value {
+            // `CONDITION ? "item" : ""` is how files leave an item out.
+            items.retain(|item| item != "");
         }
         self.attributes.insert(name.to_owned(), value);
         Ok(())
