@@ -149,8 +149,11 @@ impl ImageSource for LocalImages {
 
     fn check_settings(&self, container: &ContainerSpec) -> Result<(), String> {
         // The agent fills in templates.
-        let hostname = container.hostname.clone().filter(|name| !name.contains("{{"));
-        self.engine.check_settings(ContainerSpec { hostname, ..container.clone() }).map_err(|error| error.message())
+        let is_template = |text: &String| text.contains("{{");
+        let mut container = container.clone();
+        container.hostname.take_if(|name| is_template(name));
+        container.mounts.retain(|mount| !mount.source.iter().chain([&mount.target]).any(is_template));
+        self.engine.check_settings(container).map_err(|error| error.message())
     }
 
     fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {

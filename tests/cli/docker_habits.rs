@@ -1,6 +1,6 @@
 //! Sequences of commands that work with Docker, and that users' scripts rely on.
 
-use std::{fs::File, process::Command};
+use std::{fs::File, os::unix::fs::FileTypeExt, process::Command};
 
 use crate::support::{HOIST, TestHost, wait_until};
 
@@ -203,4 +203,12 @@ FROM first",
         run(&host, &format!("build {flag} --build-context optional=docker-image://scratch -t built ."));
         assert_eq!(run(&host, "run --rm built cat /seen"), seen);
     }
+}
+
+#[test]
+fn cp_copies_a_named_pipe() {
+    let host = host();
+    run(&host, "run --name box busybox mkfifo /pipe");
+    run(&host, "cp box:/pipe copy");
+    assert!(host.path().join("copy").metadata().unwrap().file_type().is_fifo());
 }

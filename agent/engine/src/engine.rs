@@ -222,7 +222,7 @@ impl Engine {
         &self.inner.events
     }
 
-    /// Checks the settings of a container that do not depend on images, mounts or other containers.
+    /// Checks the settings of a container that do not depend on its image or on other containers.
     ///
     /// # Errors
     /// Those with which [`create`](Self::create) would refuse them.

@@ -251,7 +251,17 @@ fn setting_that_the_engine_rejects_leaves_the_old_container_running() {
     let host = project("services: {a: {IDLE}}");
     run(&host, "up -d");
     let before = run(&host, "ps -q");
-    for setting in ["cap_add: [NOSUCH]", "logging: {driver: nosuch}", "cpus: 9999", "runtime: nosuch"] {
+    for setting in [
+        "cap_add: [NOSUCH]",
+        "logging: {driver: nosuch}",
+        "cpus: 9999",
+        "runtime: nosuch",
+        "tmpfs: [relative]",
+        "working_dir: relative",
+        "stop_signal: NOSUCH",
+        "extra_hosts: [name=nowhere]",
+        "volumes: [{type: bind, source: ./missing, target: /x, bind: {create_host_path: false}}]",
+    ] {
         write_project(&host, &format!("services: {{a: {{IDLE, {setting}}}}}"));
         host.hoist(&["up", "-d"]).fails(1);
         assert_eq!(run(&host, "ps -q"), before, "{setting}");
@@ -263,4 +273,16 @@ fn host_port_zero_is_any_free_port() {
     let host = project("services: {a: {IDLE, ports: ['0:80']}, b: {IDLE, ports: [{published: 0, target: 80}]}}");
     run(&host, "up -d");
     assert_ne!(run(&host, "compose port a 80"), run(&host, "compose port b 80"));
+}
+
+#[test]
+fn up_reports_a_failed_migration_of_a_service_that_keeps_running() {
+    let host = project(
+        "services:
+  migrate: {image: busybox, command: mkdir /once}
+  app: {IDLE, depends_on: {migrate: {condition: service_completed_successfully}}}",
+    );
+    run(&host, "up -d");
+    assert!(host.hoist(&["up", "-d"]).fails(1).contains("did not complete successfully"));
+    run(&host, "exec p-app-1 true");
 }

@@ -53,6 +53,13 @@ impl EngineInner {
         crate::spec::check_limits(&spec, &self.options.cgroup_parent)?;
         check(&spec)?;
         self.choose_runtime(&mut spec)?;
+        spec.mounts.iter().try_for_each(mounts::check)?;
+        for (name, address) in spec.extra_hosts.iter().filter(|(_, address)| address != "host-gateway") {
+            super::files::parse_extra_host(name, address)?;
+        }
+        // The image is not known here, and may provide the command.
+        spec.command = Some(vec!["true".to_owned()]);
+        effective(&spec, &Default::default(), &ContainerId::random(), "")?;
         check_limits_and_profiles(&spec)
     }
 

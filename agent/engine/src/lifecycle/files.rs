@@ -67,10 +67,7 @@ async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endp
                 })?,
             }
         } else {
-            let plain = address.trim_start_matches('[').trim_end_matches(']');
-            plain.parse().map_err(|_| {
-                EngineError::InvalidParameter(format!("invalid IP address in add-host: {address:?} of {name:?}"))
-            })?
+            parse_extra_host(name, address)?
         };
         extra.push((name.clone(), address));
     }
@@ -233,6 +230,14 @@ pub(super) async fn populate(
         copy_metadata(&from, &volume, &meta)
     };
     Ok(blocking(copy).await?)
+}
+
+/// Parses the address of an additional line of `/etc/hosts`.
+pub(super) fn parse_extra_host(name: &str, address: &str) -> Result<IpAddr> {
+    let plain = address.trim_start_matches('[').trim_end_matches(']');
+    plain
+        .parse()
+        .map_err(|_| EngineError::InvalidParameter(format!("invalid IP address in add-host: {address:?} of {name:?}")))
 }
 
 /// `linked` has the copy of each file with several names, by device and inode.

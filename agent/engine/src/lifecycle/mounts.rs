@@ -91,7 +91,7 @@ fn same(one: &str, other: &str) -> bool {
     one.trim_end_matches('/') == other.trim_end_matches('/')
 }
 
-fn check(mount: &Mount) -> Result<()> {
+pub(super) fn check(mount: &Mount) -> Result<()> {
     let refuse = |why: String| Err(EngineError::InvalidParameter(format!("invalid mount config: {why}")));
     let source = mount.source.as_deref().unwrap_or_default();
     if !mount.target.starts_with('/') {

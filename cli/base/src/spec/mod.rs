@@ -64,7 +64,7 @@ pub fn container(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Conf
         return Err(SpecError::conflict("log-opt", "the log driver none does not accept options"));
     }
     host.container_id_file = life.cidfile.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-    if let Some(policy) = &life.restart {
+    if let Some(policy) = life.restart.as_ref().filter(|policy| !policy.is_empty()) {
         host.restart_policy = restart_policy(policy)?;
         if life.rm && host.restart_policy.name != "no" {
             return Err(SpecError::conflict("rm", "cannot be combined with --restart"));

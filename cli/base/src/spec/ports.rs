@@ -16,13 +16,31 @@ pub fn apply(flags: &NetworkFlags, config: &mut Config, host: &mut HostConfig) -
         }
     }
     for text in &flags.publish {
-        for (port, binding) in publish(text)? {
+        for (port, binding) in publish(&short_form(text)?)? {
             config.exposed_ports.insert(port.clone(), EmptyObject {});
             host.port_bindings.entry(port).or_default().get_or_insert_default().push(binding);
         }
     }
     host.publish_all_ports = flags.publish_all;
     Ok(())
+}
+
+/// Converts `published=HOST,target=PORT,protocol=PROTO`, as services write it, to the short form.
+fn short_form(text: &str) -> Result<String, SpecError> {
+    if !text.contains('=') {
+        return Ok(text.to_owned());
+    }
+    let (mut published, mut target, mut protocol) = ("", "", "tcp");
+    for field in text.split(',') {
+        match field.split_once('=') {
+            Some(("published", value)) => published = value,
+            Some(("target", value)) => target = value,
+            Some(("protocol", value)) => protocol = value,
+            Some(("mode", "host")) => {}
+            _ => return Err(SpecError::value("publish", text, "expected the fields published, target and protocol")),
+        }
+    }
+    Ok(format!("{published}:{target}/{protocol}"))
 }
 
 /// Parses `[[IP:]HOST:]PORT[/PROTO]`, in which each port is a number or a range.

@@ -61,7 +61,11 @@ pub fn apply(flags: &ResourceFlags, host: &mut HostConfig) -> Result<(), SpecErr
             .filter(|value| (-1000..=1000).contains(value))
             .ok_or_else(|| SpecError::value("oom-score-adj", &value.to_string(), "expected -1000 to 1000"))?;
     }
-    host.ulimits = some(&flags.ulimit, |text| ulimit("ulimit", text))?;
+    for text in &flags.ulimit {
+        let (limit, limits) = (ulimit("ulimit", text)?, host.ulimits.get_or_insert_default());
+        limits.retain(|earlier| earlier.name != limit.name);
+        limits.push(limit);
+    }
     Ok(())
 }
 

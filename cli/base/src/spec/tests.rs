@@ -199,3 +199,17 @@ fn as_me_applies_the_callers_user_and_directories() {
     assert!(container(&flags("hoist run --as-me x"), &around).is_err());
     assert!(Cli::try_parse_from(["hoist", "run", "--as-me", "-u", "1", "x"]).is_err());
 }
+
+#[test]
+fn other_spellings_give_the_same_body() {
+    for (spelling, plain) in [
+        ("-p published=8080,target=80,protocol=udp", "-p 8080:80/udp"),
+        ("-p target=80", "-p 80"),
+        ("-v data:/d -v data:/d", "-v data:/d"),
+        ("--ulimit nofile=50 --ulimit nofile=60", "--ulimit nofile=60"),
+        ("--rm --restart=", "--rm"),
+        ("--shm-size 0", ""),
+    ] {
+        assert_eq!(body(&format!("hoist run {spelling} x")), body(&format!("hoist run {plain} x")), "{spelling}");
+    }
+}

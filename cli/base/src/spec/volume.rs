@@ -17,6 +17,7 @@ pub fn apply(
     for text in &flags.volume {
         match bind(text, around)? {
             VolumeFlagValue::Anonymous(path) => anonymous.push(path),
+            VolumeFlagValue::Named(text) if binds.contains(&text) => {}
             VolumeFlagValue::Named(text) => binds.push(text),
         }
     }
@@ -36,9 +37,6 @@ pub fn apply(
     host.volumes_from = (!flags.volumes_from.is_empty()).then(|| flags.volumes_from.clone());
     if let Some(size) = &flags.shm_size {
         host.shm_size = super::resources::bytes("shm-size", size)?;
-        if host.shm_size == 0 {
-            return Err(SpecError::value("shm-size", size, "must be greater than 0"));
-        }
     }
     Ok(anonymous)
 }

@@ -295,7 +295,11 @@ fn special(kind: tar::EntryType) -> Option<FileType> {
 fn make_node(place: &Path, kind: FileType, header: &tar::Header) -> Result<(), Failure> {
     let _ = fs_err::remove_file(place);
     let number = |part: Option<u32>| part.unwrap_or(0);
-    let device = rustix::fs::makedev(number(header.device_major()?), number(header.device_minor()?));
+    let device = match kind {
+        // These fields may be empty for a pipe.
+        FileType::Fifo => 0,
+        _ => rustix::fs::makedev(number(header.device_major()?), number(header.device_minor()?)),
+    };
     let mode = Mode::from_raw_mode(header.mode()? & 0o7777);
     rustix::fs::mknodat(CWD, place, kind, mode, device)
         .map_err(|error| Failure::new(format!("cannot create the special file {}: {error}", place.display())))

@@ -406,7 +406,7 @@ fn containers(
             steps.add(slot, slot, PlanAction::Recreate, cause);
         } else if running && job && state == TaskState::Complete {
             steps.add(slot, slot, PlanAction::Keep, "it has completed");
-        } else if running && state.is_final() {
+        } else if running && state.is_final() || state == TaskState::Rejected {
             let cause = match task.status.exit_code {
                 Some(code) if state != TaskState::Shutdown => format!("it exited ({code})"),
                 _ => "it is stopped".to_owned(),

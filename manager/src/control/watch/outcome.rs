@@ -6,8 +6,8 @@ use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
     spec::{
-        DependencyCondition, FailureAction, HealthState, NodeState, Service, ServiceLifecycle, ServiceMode, Task,
-        TaskState, UpdateState,
+        DependencyCondition, FailureAction, HealthState, NodeState, Service, ServiceDependency, ServiceLifecycle,
+        ServiceMode, Task, TaskState, UpdateState,
     },
 };
 use hoist_store::Tables;
@@ -92,6 +92,18 @@ fn service_up(
             OperationProgress::Pending(what) => pending = pending.or(Some(what)),
         }
     }
+    // A container that keeps running does not wait for a migration that runs again, but the request does.
+    for dependency in
+        tasks::waited_for(service).filter(|dependency| runs_to_completion_since(tables, dependency, since))
+    {
+        match dependency_state(tables, dependency) {
+            DependencyState::Met => {}
+            DependencyState::Waiting(what) => pending = pending.or(Some(what)),
+            DependencyState::Failed(why) => {
+                return OperationProgress::Failed(format!("dependency failed to start: {why}"));
+            }
+        }
+    }
     let wanted = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,
         // The orchestrator decides how many nodes are suitable and creates all tasks in one pass, so seeing one task is
@@ -120,6 +132,14 @@ fn service_up(
         pending = pending.or(Some(format!("the update of {name} may yet be undone")));
     }
     pending.map_or(OperationProgress::Done, OperationProgress::Pending)
+}
+
+/// Returns whether a dependency that must complete was started after `since`.
+fn runs_to_completion_since(tables: &Tables, dependency: &ServiceDependency, since: Timestamp) -> bool {
+    let service = tables.services().named(&dependency.service);
+    let running = service.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running);
+    dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+        && running.is_some_and(|service| tables.tasks_of(&service.id).any(|task| task.meta.created >= since))
 }
 
 /// Returns why an update that began after `since` was rolled back, if that happened.
