@@ -1,4 +1,4 @@
-"""The groups "move" and "backup", each with a volume of 2 GB in 20,000 files.
+"""The groups "copy", "move" and "backup", each with a volume of 2 GB in 20,000 files.
 
 Needs Debian's rsync and restic.
 """
@@ -46,6 +46,24 @@ class VolumeGroups(GroupBase):
         seconds_until(lambda: os.path.getsize(path) > size, 60)
         times = [float(line) for line in open(path).read().split("\n")[:-1]]
         return took, max(later - earlier for earlier, later in zip(times, times[1:]))
+
+    def copy(self) -> None:
+        """The request with which `hoist migrate` copies a volume. Unlike `cp -a`, it also syncs and compares the copy."""
+        hoist, source, target = self.engines[0], f"{self.work}/source", f"{self.work}/copy"
+        title, copy = "copy of 2 GB in 20,000 files", f"cp -a {source} {target}"
+        request = ["curl", "-sf", "--unix-socket", hoist.env["HOIST_HOST"].removeprefix("unix://"), "--json",
+                   json.dumps({"Name": "copy", "Source": source}), "localhost/hoist/v1/volumes/copy"]
+        peers = {"cp -a": copy, "cp -a, sync": f"{copy} && sync -f {target}",
+                 "cp -a, sync, diff -r": f"{copy} && sync -f {target} && diff -r {source} {target}"}
+        fill(source)
+        for _ in range(ROUNDS):
+            self.table.add(title, "hoist", seconds_of(lambda: self.sh(*request)), "s")
+            # This fails unless the copy was complete.
+            hoist.run("volume", "rm", "copy")
+            for subject, script in peers.items():
+                self.table.add(title, subject, seconds_of(lambda: self.sh("sh", "-c", script)), "s")
+                shutil.rmtree(target)
+        shutil.rmtree(source)
 
     def move(self) -> None:
         """Between two workers of a lab on this machine. rsync copies between two local directories, and then syncs."""
