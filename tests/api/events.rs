@@ -140,7 +140,7 @@ fn container_image_and_cache_operations_emit_events() {
     let died = containers.iter().position(|action| action == "exec_die").expect("the command has ended");
     containers.remove(died);
     let expected = "create start exec_create exec_start top pause unpause update rename archive-path export pause commit \
-                    unpause kill kill die start restart kill kill die stop destroy prune";
+                    unpause kill kill die stop start restart kill kill die stop destroy prune";
     assert_eq!(containers.join(" "), expected);
     assert_eq!(actions(&["type=image"]).join(" "), "import create tag tag save untag untag delete load prune");
     assert_eq!(actions(&["type=volume"]), ["prune"]);

@@ -433,7 +433,8 @@ fn anonymous_volumes_survive_a_restart_of_the_daemon_between_two_containers() {
     let mut host = project("services: {db: {IDLE, volumes: [/data]}}");
     host.hoist(&["up", "-d"]).ok();
     host.hoist(&["exec", "p-db-1", "touch", "/data/rows"]).ok();
-    host.write("broken.yaml", "services: {db: {runtime: absent}}");
+    // Only the creation of the new container finds this mistake.
+    host.write("broken.yaml", r#"services: {db: {volumes_from: ["container:absent"]}}"#);
     assert_ne!(host.hoist(&["compose", "-f", "compose.yaml", "-f", "broken.yaml", "up", "-d"]).code, 0);
     assert_eq!(host.hoist(&["ps", "-aq"]).ok().trim(), "");
     host.restart_with(&[]);
