@@ -9,6 +9,7 @@ use hoist_proto::{
 };
 use hoist_store::{Record, StoreError, Tables};
 
+use super::file_versions::{self, CurrentVersions};
 use super::{ControlApi, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED_LABEL;
 use crate::routes;
@@ -88,7 +89,10 @@ stored_file!(Config, ConfigId, "config", MAX_CONFIG_BYTES, true);
 impl ControlApi {
     /// Returns all secrets or configs, sorted by name.
     pub fn files<T: StoredFile>(&self) -> Vec<Arc<T>> {
-        let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect());
+        let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| {
+            let versions = CurrentVersions::of(tables);
+            tables.of::<T>().iter().map(|file| versions.for_clients(file)).collect()
+        });
         files.sort_by(|a, b| a.name().cmp(b.name()));
         files
     }
@@ -98,7 +102,7 @@ impl ControlApi {
     where
         T::Id: std::str::FromStr,
     {
-        self.inner.store.view(|tables| find::<T>(tables, name).cloned())
+        self.inner.store.view(|tables| Ok(CurrentVersions::of(tables).for_clients(find::<T>(tables, name)?)))
     }
 
     /// Creates a secret or config.
@@ -142,8 +146,9 @@ impl ControlApi {
         self.inner
             .store
             .update(|tx| {
-                let mut file = T::clone(find::<T>(tx, name)?);
-                let same_name = change.name.is_empty() || change.name == file.name();
+                let stored = find::<T>(tx, name)?;
+                let (mut file, shown) = (T::clone(stored), CurrentVersions::of(tx).for_clients(stored));
+                let same_name = ["", file.name(), shown.name()].contains(&change.name.as_str());
                 let same_data = change.data.as_deref().is_none_or(|data| data == file.data());
                 if !same_name || !same_data {
                     return Err(ControlError::Refused("only updates to Labels are allowed".into()));
@@ -230,7 +235,7 @@ impl ControlApi {
         self.inner
             .store
             .update(|tx| {
-                let file = find::<T>(tx, name)?.clone();
+                let file = CurrentVersions::of(tx).for_clients(find::<T>(tx, name)?);
                 let id = file.id().to_string();
                 let users: Vec<String> = tx
                     .services()
@@ -254,7 +259,7 @@ impl ControlApi {
 }
 
 /// Returns whether a service uses this secret or config.
-fn uses(service: &Service, id: &str) -> bool {
+pub(super) fn uses(service: &Service, id: &str) -> bool {
     let mut files = service.spec.task.container.files.iter();
     files.any(|file| matches!(&file.content, FileContent::Stored(used) if used == id))
         || service.spec.route_secrets().any(|used| used == id)
@@ -288,7 +293,7 @@ where
 {
     let table = tables.of::<T>();
     let by_id = name.parse::<T::Id>().ok().and_then(|id| table.get(&id));
-    if let Some(file) = by_id.or_else(|| table.named(name)) {
+    if let Some(file) = by_id.or_else(|| file_versions::named(tables, name)) {
         return Ok(file);
     }
     let mut found = table.iter().filter(|file| !name.is_empty() && file.id().to_string().starts_with(name));

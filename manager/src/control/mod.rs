@@ -13,6 +13,7 @@ mod counts;
 mod crons;
 mod devices;
 mod error;
+mod file_versions;
 mod files;
 mod jobs;
 mod limits;

@@ -348,15 +348,17 @@ pub(crate) fn unused(tables: &Tables) -> Vec<ReconcileStep> {
                 && tables.tasks().by(RecordIndex::Project, project).next().is_none()
         })
     };
-    let replaced =
-        |labels: &BTreeMap<String, String>, id: &str| labels.contains_key(REPLACED_LABEL) && !is_file_used(tables, id);
+    // Other projects and services may use a project's files.
+    let is_unneeded = |labels: &BTreeMap<String, String>, id: &str| {
+        (orphaned(labels) || labels.contains_key(REPLACED_LABEL)) && !is_file_used(tables, id)
+    };
     for secret in tables.secrets().iter() {
-        if orphaned(&secret.labels) || replaced(&secret.labels, secret.id.as_str()) {
+        if is_unneeded(&secret.labels, secret.id.as_str()) {
             steps.push(ReconcileStep::RemoveSecret { secret: secret.id.clone(), name: secret.name.clone() });
         }
     }
     for config in tables.configs().iter() {
-        if orphaned(&config.labels) || replaced(&config.labels, config.id.as_str()) {
+        if is_unneeded(&config.labels, config.id.as_str()) {
             steps.push(ReconcileStep::RemoveConfig { config: config.id.clone(), name: config.name.clone() });
         }
     }

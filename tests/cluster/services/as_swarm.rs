@@ -73,3 +73,33 @@ fn templates_read_service_labels_and_secrets_by_target() {
     let names = || host.hoist(&["service", "ps", "-f", "node=self", "--format", "{{.Name}}", "web"]).ok();
     assert!(wait_until(|| names() == "web.1\nweb.1\n"), "{}", names());
 }
+
+#[test]
+fn secrets_and_configs_of_a_stack_have_their_declared_names() {
+    let host = cluster();
+    let owner = "services: {web: {IDLE, secrets: [key], configs: [conf]}}\n\
+                 secrets: {key: {file: content}}\nconfigs: {conf: {file: content}}";
+    for content in ["one", "two", "one"] {
+        host.write("content", content);
+        deploy(&host, owner);
+        let shown = host.hoist(&["config", "inspect", "-f", r#"{{.Spec.Name}} {{printf "%s" .Spec.Data}}"#, "s_conf"]);
+        assert_eq!(shown.ok().trim(), format!("s_conf {content}"));
+    }
+    let create =
+        "service create -d --no-resolve-image --name plain --secret s_key --stop-grace-period 0s busybox sleep 1000";
+    host.other("docker", &create.split(' ').collect::<Vec<_>>()).ok();
+    let user = "services: {app: {IDLE, configs: [shared]}}\nconfigs: {shared: {external: true, name: s_conf}}";
+    host.write("user.yaml", &user.replace("IDLE", IDLE));
+    host.hoist(&["stack", "deploy", "-c", "user.yaml", "--resolve-image", "never", "--detach=false", "user"]).ok();
+
+    // What others use outlives its stack.
+    host.hoist(&["stack", "rm", "--detach=false", "s"]).ok();
+    let names = |kind| host.hoist(&[kind, "ls", "--format", "{{.Name}}"]).ok();
+    assert!(wait_until(|| names("secret") == "s_key\n" && names("config") == "s_conf\n"));
+    host.hoist(&["service", "update", "-q", "--force", "--update-monitor", "100ms", "plain"]).ok();
+    assert_eq!(host.hoist(&["exec", &running(&host, "name=plain"), "cat", "/run/secrets/s_key"]).ok(), "one");
+    assert_eq!(host.hoist(&["exec", &running(&host, "name=user_app"), "cat", "/shared"]).ok(), "one");
+    host.hoist(&["service", "rm", "plain"]).ok();
+    host.hoist(&["stack", "rm", "user"]).ok();
+    assert!(wait_until(|| names("secret").is_empty() && names("config").is_empty()));
+}

@@ -8,10 +8,9 @@ use hoist_proto::{
     label::PROJECT,
     spec::{Config, FileContent, FileMount, PlanAction, RecordMeta, ResourceKind, Secret, TaskSpec},
 };
-use hoist_toolbox::json::digest;
 
 use super::ProjectPlanner;
-use crate::control::ControlError;
+use crate::control::{ControlError, file_versions};
 use crate::revisions;
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
@@ -21,20 +20,24 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
     for file in &desired.files {
         let (kind, word) =
             if file.secret { (ResourceKind::Secret, "secret") } else { (ResourceKind::Config, "config") };
-        let find = |name: &str| {
-            let secret = planner.tables.secrets().named(name).filter(|_| file.secret).map(|s| s.id.to_string());
-            let config = planner.tables.configs().named(name).filter(|_| !file.secret).map(|c| c.id.to_string());
-            secret.or(config)
-        };
+        let tables = planner.tables;
         if file.external {
-            let id = find(&file.name).ok_or_else(|| {
+            let id = match file.secret {
+                true => file_versions::named::<Secret>(tables, &file.name).map(|secret| secret.id.to_string()),
+                false => file_versions::named::<Config>(tables, &file.name).map(|config| config.id.to_string()),
+            };
+            let id = id.ok_or_else(|| {
                 ControlError::Conflict(format!("{word} {:?} is declared as external, but does not exist", file.name))
             })?;
             ids.insert(file.reference.clone(), id);
             continue;
         }
-        let version = format!("{}.{}", file.name, &digest(&file.data)[..12]);
-        let id = match find(&version) {
+        let version = file_versions::stored_name(&file.name, &file.data);
+        let stored = match file.secret {
+            true => tables.secrets().named(&version).map(|secret| secret.id.to_string()),
+            false => tables.configs().named(&version).map(|config| config.id.to_string()),
+        };
+        let id = match stored {
             Some(id) => id,
             None => {
                 let older = format!("{}.", file.name);
