@@ -165,7 +165,7 @@ fn stdin_contexts_build_and_errors_are_reported() {
     assert_eq!(cat(&host, "four", "/file"), "alone\n");
     for (file, flags, words) in [
         ("FROM busybox\nRUNN x\n", [].as_slice(), "Dockerfile:2:1: found unknown instruction \"RUNN\""),
-        ("FROM busybox\nRUN echo so; exit 7\n", &[], "the command ended with exit code 7"),
+        ("FROM busybox\nRUN echo so; exit 7\n", &[], "did not complete successfully: exit code: 7"),
         ("FROM busybox\nCOPY fil /\n", &[], "file"),
         ("FROM busybox\n", &["-f", "Nope"], "failed to read dockerfile"),
         ("FROM busybox AS one\n", &["--target", "on"], "one"),

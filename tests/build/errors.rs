@@ -109,7 +109,7 @@ fn dockerfile_errors_report_position_and_expected_input() {
     // The error for a failing command contains its exit code, its last lines and its position.
     host.write("context/Dockerfile", "FROM busybox\n\nRUN seq 1 40 && \\\n    echo last >&2 && exit 42\n");
     let text = build(&host, &[]).fails(1);
-    assert!(text.contains("hoist: Dockerfile:3: RUN seq 1 40") && text.contains("ended with exit code 42"), "{text}");
+    assert!(text.contains("hoist: Dockerfile:3: RUN seq 1 40") && text.contains("exit code: 42"), "{text}");
     assert!(text.contains("   3 | >>> RUN seq 1 40 && \\\n   4 | >>>     echo last"), "{text}");
     let tail = text.split("------\n > [2/2] RUN seq").nth(1).unwrap_or_default();
     assert!(tail.contains(" 40\n") && tail.contains(" last\n") && !tail.contains(" 10\n"), "{text}");

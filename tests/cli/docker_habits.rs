@@ -212,3 +212,39 @@ fn cp_copies_a_named_pipe() {
     run(&host, "cp box:/pipe copy");
     assert!(host.path().join("copy").metadata().unwrap().file_type().is_fifo());
 }
+
+#[test]
+fn exited_container_is_not_healthy() {
+    let host = host();
+    run(&host, "create --name web --health-cmd true --health-interval 50ms busybox sleep 1000");
+    let health = || run(&host, "inspect -f {{.State.Health.Status}} web");
+    for _ in 0..2 {
+        run(&host, "start web");
+        assert!(wait_until(|| health() == "healthy"));
+        run(&host, "stop -t 0 web");
+        assert_eq!(health(), "unhealthy");
+        assert_eq!(run(&host, "ps -aq -f health=healthy"), "");
+    }
+}
+
+#[test]
+fn variable_of_a_base_stage_hides_its_argument() {
+    let host = host();
+    host.write(
+        "Dockerfile",
+        "FROM busybox AS base\nENV A=env\nARG A=arg B=arg\nRUN echo $A $B >/seen\nFROM base\nRUN echo $A $B >>/seen\nENTRYPOINT []\n",
+    );
+    run(&host, "build -t built .");
+    assert_eq!(run(&host, "run built cat /seen"), "arg arg\nenv arg");
+    assert_eq!(host.hoist(&["inspect", "-f", "{{json .Config.Entrypoint}}", "built"]).ok().trim(), "null");
+}
+
+#[test]
+fn exported_archive_has_no_entry_for_its_root() {
+    let host = host();
+    host.write("Dockerfile", "FROM scratch\nCOPY Dockerfile /dir/\n");
+    let archive = host.hoist(&["build", "-o", "-", "."]).ok();
+    let mut archive = tar::Archive::new(archive.as_bytes());
+    let names: Vec<_> = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into_owned()).collect();
+    assert_eq!(names, ["dir", "dir/Dockerfile"].map(std::path::PathBuf::from));
+}

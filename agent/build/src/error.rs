@@ -10,7 +10,10 @@ pub enum BuildError {
     #[error(transparent)]
     Dockerfile(#[from] dockerfile::Error),
     /// A command returned an exit code other than 0.
-    #[error("{file}:{line}: {instruction}: the command ended with exit code {exit_code}{}", output_words(last_lines))]
+    #[error(
+        "{file}:{line}: {instruction}: the command did not complete successfully: exit code: {exit_code}{}",
+        output_words(last_lines)
+    )]
     Command {
         /// The Dockerfile's name.
         file: String,

@@ -56,7 +56,9 @@ pub fn failure(error: &BuildError) -> BuildFailure {
     match error {
         BuildError::Dockerfile(error) => BuildFailure { message, span: Some(error.span), ..BuildFailure::default() },
         BuildError::Command { file, line, instruction, span, exit_code, last_lines } => BuildFailure {
-            message: format!("{file}:{line}: {instruction}: the command ended with exit code {exit_code}"),
+            message: format!(
+                "{file}:{line}: {instruction}: the command did not complete successfully: exit code: {exit_code}"
+            ),
             span: Some(*span),
             exit_code: Some(*exit_code),
             last_lines: last_lines.clone(),

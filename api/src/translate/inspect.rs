@@ -80,7 +80,7 @@ fn state(state: &ContainerRunState) -> dto::ContainerInspectState {
             state.finished_at.filter(|_| !state.status.is_up() || state.restart_count > 0),
         ),
         health: state.health.as_ref().map(|health| dto::ContainerInspectHealth {
-            status: health.status.as_str().to_owned(),
+            status: health_status(state).to_owned(),
             failing_streak: health.failing_streak,
             log: health
                 .log
@@ -93,6 +93,17 @@ fn state(state: &ContainerRunState) -> dto::ContainerInspectState {
                 })
                 .collect(),
         }),
+    }
+}
+
+/// Returns the health that clients see. Scripts poll it alone, so a container that has exited must not look healthy.
+pub fn health_status(state: &ContainerRunState) -> &'static str {
+    let has_exited =
+        !matches!(state.status, ContainerStatus::Created | ContainerStatus::Running | ContainerStatus::Paused);
+    match &state.health {
+        None => "none",
+        Some(_) if has_exited => HealthStatus::Unhealthy.as_str(),
+        Some(health) => health.status.as_str(),
     }
 }
 
@@ -251,7 +262,7 @@ pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> Co
         state: container.state.status.as_str().to_owned(),
         status: status(&container.state, now),
         health: (version >= ApiVersion(1, 52)).then(|| dto::SummaryHealth {
-            status: container.state.health.as_ref().map_or("none", |health| health.status.as_str()).to_owned(),
+            status: health_status(&container.state).to_owned(),
             failing_streak: container.state.health.as_ref().map_or(0, |health| health.failing_streak),
         }),
         host_config: dto::SummaryHostConfig {

@@ -102,6 +102,11 @@ impl VerbSpec {
             }
             ('g', Value::Float(_)) => value.to_string(),
             ('T', value) => type_name(value).to_owned(),
+            (verb, Value::List(items)) => {
+                let items: Vec<_> =
+                    items.iter().flat_map(|items| items.iter()).map(|item| self.write(verb, item)).collect();
+                format!("[{}]", items.join(" "))
+            }
             (verb, Value::Missing | Value::Nil) => format!("%!{verb}(<nil>)"),
             (verb, value) => format!("%!{verb}({}={value})", type_name(value)),
         }

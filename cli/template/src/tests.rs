@@ -63,6 +63,7 @@ fn common_templates_render_correctly() {
         ("{{range $i := 3}}{{range $j := 2}}{{$i}}{{$j}} {{end}}{{end}}", "00 01 10 11 20 21 "),
         ("{{$x := 1}}{{range .Config.Cmd}}{{$x = .}}{{end}}{{$x}}{{with $x := 2}}{{$x}}{{end}}{{$x}}", "x2x"),
         ("{{\"\\t\\u00e9`\"}}{{`raw\\n`}}{{'a'}}", "\té`raw\\n97"),
+        ("{{printf \"%q %x\" (split \"a b,c\" \",\") (split \"a\" \",\")}}", "[\"a b\" \"c\"] [61]"),
         ("{{.Name | printf \"%s-%s\" \"x\"}}", "x-/web"),
         ("{{range $.Config.Cmd}}{{$.Name}}{{end}}", "/web/web/web"),
         (

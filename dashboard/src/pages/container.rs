@@ -219,7 +219,9 @@ async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'stat
     if found.state.oom_killed {
         trouble.push("It was killed because it ran out of memory.".to_owned());
     }
-    if let Some(check) = found.state.health.as_ref().filter(|health| health.status == "unhealthy") {
+    if let Some(check) =
+        found.state.health.as_ref().filter(|health| health.status == "unhealthy" && health.failing_streak > 0)
+    {
         let output = check.log.last().map(|result| plain(result.output.trim_end())).unwrap_or_default();
         trouble.push(format!("Its health check has failed {} times in a row. {output}", check.failing_streak));
     }

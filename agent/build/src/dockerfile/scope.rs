@@ -249,6 +249,15 @@ impl StageScope {
         Self { env: env.iter().map(split).collect(), ..Self::default() }
     }
 
+    /// Continues in a stage that is based on this one. It inherits the arguments, but the variables of its base image hide
+    /// those of the same name.
+    pub fn begin_child_stage(&mut self) {
+        for (name, arg) in &mut self.args {
+            arg.hidden |= self.env.contains_key(name);
+        }
+        self.seen = None;
+    }
+
     /// Returns the value of a declared argument, unless an `ENV` hides it.
     pub fn arg(&self, name: &str) -> Option<&str> {
         self.args.get(name).filter(|arg| !arg.hidden).and_then(|arg| arg.value.as_deref())

@@ -57,8 +57,8 @@ impl StageLowering {
     }
 
     /// Starts a stage that is based on another one.
-    pub(super) fn from_base_stage(base: Self, index: usize, label: String) -> Self {
-        // Arguments are inherited, just like variables.
+    pub(super) fn from_base_stage(mut base: Self, index: usize, label: String) -> Self {
+        base.scope.begin_child_stage();
         Self { index, label, command_is_own: false, agents: 0, ..base }
     }
 
@@ -144,12 +144,12 @@ impl StageLowering {
                 return self.copy(lower, instruction, step);
             }
             InstructionKind::Cmd(command) => {
-                config.cmd = Some(full(command, &config.shell));
+                config.cmd = Some(full(command, &config.shell)).filter(|words| !words.is_empty());
                 self.command_is_own = true;
                 said = format!("CMD {}", as_json(config.cmd.as_deref().unwrap_or_default()));
             }
             InstructionKind::Entrypoint(command) => {
-                config.entrypoint = Some(full(command, &config.shell));
+                config.entrypoint = Some(full(command, &config.shell)).filter(|words| !words.is_empty());
                 // The base's command was meant for another entrypoint.
                 if !self.command_is_own {
                     config.cmd = None;

@@ -327,7 +327,7 @@ impl BuildBackend for BuildWorker {
         let work = move || {
             let fail = |error: std::io::Error| BuildError::io("write", &to, error);
             let file = std::io::BufWriter::with_capacity(256 << 10, std::fs::File::create(&to).map_err(fail)?);
-            let options = hoist_image::archive::ArchiveOptions::default();
+            let options = hoist_image::archive::ArchiveOptions { without_root: true, ..Default::default() };
             let mut file = hoist_image::archive::archive(tree.as_fd(), Path::new(""), &options, file)
                 .map_err(|error| BuildError::Engine(format!("cannot write {}: {error}", to.display())))?;
             std::io::Write::flush(&mut file).map_err(fail)

@@ -253,7 +253,7 @@ fn failing_command_reports_its_location() {
         let failed = build(&engine, request("FROM busybox\n\nRUN echo before; \\\n  exit 7\n", &dir)).await;
         assert_eq!(
             failed.error(),
-            "Dockerfile:3: RUN echo before;   exit 7: the command ended with exit code 7; its last lines:\nbefore"
+            "Dockerfile:3: RUN echo before;   exit 7: the command did not complete successfully: exit code: 7; its last lines:\nbefore"
         );
         for (file, words) in [
             (

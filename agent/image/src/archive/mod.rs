@@ -19,6 +19,8 @@ use crate::tarball::TarWriter;
 pub struct ArchiveOptions {
     /// The name of the tree's root in the archive; if it is empty, the contents are at the top of the archive.
     pub name: Vec<u8>,
+    /// Whether the root's own entry is left out, so that unpacking does not change the destination directory.
+    pub without_root: bool,
     /// Whether overlayfs' marks for deleted files become whiteouts, as in image layers.
     pub whiteouts: bool,
     /// Whether to follow the path itself if it is a symbolic link (inside the root). Links below it are never followed.

@@ -105,7 +105,9 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         }
         let dir = rustix::fs::openat(&top, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             .map_err(|e| fail("open")(e.into()))?;
-        self.directory(&dir, &stat, &name)?;
+        if !self.options.without_root {
+            self.directory(&dir, &stat, &name)?;
+        }
         let mut way = DirectoryStack::from(level(dir, name)?);
         while let Some(level) = way.open.back_mut() {
             let moved = if let Some(child) = level.left.pop() {

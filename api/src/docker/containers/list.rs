@@ -152,7 +152,7 @@ impl ContainerListFilter {
     fn fits(&self, one: &Container) -> bool {
         let filters = &self.filters;
         let state = &one.state;
-        let health = state.health.as_ref().map_or("none", |health| health.status.as_str());
+        let health = inspect::health_status(state);
         let exited = matches!(state.status, ContainerStatus::Exited | ContainerStatus::Dead);
         let networks = || inspect::networks(one, ApiVersion::NEWEST);
         filters.any("id", |id| one.id.as_str().starts_with(id.as_str()))
