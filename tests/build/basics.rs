@@ -127,7 +127,7 @@ fn dockerfile_errors_are_reported_with_line_numbers() {
     put(&host, "Dockerfile", "FROM busybox\nRUN echo before; echo it broke >&2; exit 3\n");
     let text = build(&host, &["--progress", "plain"]).fails(1);
     assert!(text.contains("it broke") && text.contains("   2 | >>> RUN echo before"), "{text}");
-    assert!(text.contains("exit code 3") && text.contains("Dockerfile:2"), "{text}");
+    assert!(text.contains("exit code: 3") && text.contains("Dockerfile:2"), "{text}");
     put(&host, "Dockerfile", "FROM busybox\nRNU true\n");
     let text = build(&host, &[]).fails(1);
     assert!(

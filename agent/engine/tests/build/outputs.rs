@@ -45,7 +45,7 @@ pub fn results_are_written_to_the_requested_outputs() {
             names.sort();
             names
         };
-        assert_eq!(names("files.tar"), ["./", "file", "link", "sub/", "sub/x"]);
+        assert_eq!(names("files.tar"), ["file", "link", "sub/", "sub/x"]);
         assert!(names("docker.tar").contains(&"manifest.json".to_owned()));
         assert!(names("oci.tar").contains(&"oci-layout".to_owned()));
         // An archive only becomes an image of the engine once it is loaded.

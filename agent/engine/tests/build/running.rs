@@ -189,7 +189,7 @@ pub fn a_canceled_build_leaves_nothing() {
         // The failure of one step stops the others.
         let file = SLOW_DOCKERFILE.replace("touch /b; echo started; sleep 20", "sleep 0.2; exit 3");
         let failed = build(&engine, request(&file, &dir)).await;
-        assert!(failed.error().contains("exit code 3"), "{}", failed.error());
+        assert!(failed.error().contains("exit code: 3"), "{}", failed.error());
         assert_eq!((m.traces(), leftovers(&m)), before);
         engine.close().await;
     });
