@@ -451,3 +451,27 @@ fn seccomp_profile_is_relative_to_the_project() {
         host.hoist(&["compose", "-f", "part/compose.yaml", command, "app"]).ok();
     }
 }
+
+#[test]
+fn keys_with_the_same_name_are_one_object() {
+    let host = project(
+        "services:
+  a: {IDLE, volumes: ['one:/own', 'ext1:/ext'], networks: [one, ext1], configs: [one]}
+  b: {IDLE, volumes: ['two:/own', 'ext2:/ext'], networks: [alias, ext2], configs: [two]}
+volumes: {one: {name: own}, two: {name: own}, ext1: {name: ext, external: true}, ext2: {name: ext, external: true}}
+networks:
+  {alias: {name: own, external: true}, one: {name: own}, ext1: {name: ext, external: true}, ext2: {name: ext, external: true}}
+configs: {one: {name: conf, content: text}, two: {name: conf, content: text}}",
+    );
+    host.hoist(&["volume", "create", "ext"]).ok();
+    host.hoist(&["network", "create", "ext"]).ok();
+    for _ in 0..2 {
+        host.hoist(&["up", "-d"]).ok();
+        host.hoist(&["exec", "p-a-1", "touch", "/own/file", "/ext/file"]).ok();
+        host.hoist(&["exec", "p-b-1", "sh", "-c", "ls /own/file /ext/file /two && ping -c1 a.own"]).ok();
+    }
+    host.hoist(&["down", "-v"]).ok();
+    assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "ext\n");
+    // `down` never removes a network that any key declares as external.
+    assert_eq!(host.hoist(&["network", "ls", "-f", "type=custom", "--format", "{{.Name}}"]).ok(), "ext\nown\n");
+}

@@ -8,9 +8,10 @@ use hoist_proto::{
     label::PROJECT,
     spec::{Config, FileContent, FileMount, PlanAction, RecordMeta, ResourceKind, Secret, TaskSpec},
 };
+use hoist_store::Tables;
 
 use super::ProjectPlanner;
-use crate::control::{ControlError, file_versions};
+use crate::control::{ControlError, StoredFile, file_versions};
 use crate::revisions;
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
@@ -34,8 +35,8 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         }
         let version = file_versions::stored_name(&file.name, &file.data);
         let stored = match file.secret {
-            true => tables.secrets().named(&version).map(|secret| secret.id.to_string()),
-            false => tables.configs().named(&version).map(|config| config.id.to_string()),
+            true => version_id(tables, &planner.planned.writes.secrets, &version),
+            false => version_id(tables, &planner.planned.writes.configs, &version),
         };
         let id = match stored {
             Some(id) => id,
@@ -80,6 +81,12 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         ids.insert(file.reference.clone(), id);
     }
     Ok(ids)
+}
+
+/// Returns the id of the record with this name, which the plan may have just added for another key.
+fn version_id<T: StoredFile>(tables: &Tables, planned: &[T], name: &str) -> Option<String> {
+    let stored = tables.of::<T>().named(name).map(AsRef::as_ref);
+    stored.or_else(|| planned.iter().find(|file| file.name() == name)).map(|file| file.id().to_string())
 }
 
 /// Plans the removal of the project's records that no service and no task uses any longer.

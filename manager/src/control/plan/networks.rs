@@ -22,8 +22,15 @@ use crate::{
 pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
-    for wanted in &desired.networks {
+    // Several keys may name the same network. A definition counts before an external declaration.
+    let (external, own): (Vec<_>, Vec<_>) = desired.networks.iter().partition(|wanted| wanted.external);
+    let mut by_name = BTreeMap::<&String, NetworkId>::new();
+    for wanted in own.into_iter().chain(external) {
         let name = &wanted.spec.name;
+        if let Some(id) = by_name.get(name) {
+            ids.insert(wanted.key.clone(), id.clone());
+            continue;
+        }
         let there = planner.tables.networks().named(name).cloned();
         let spec = fit(planner, &wanted.spec, wanted.external);
         let outdated =
@@ -91,6 +98,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                 there.id.clone()
             }
         };
+        by_name.insert(name, id.clone());
         ids.insert(wanted.key.clone(), id);
     }
     Ok(ids)

@@ -30,8 +30,15 @@ fn was_removed(planner: &ProjectPlanner<'_>, volume: &ClusterVolume) -> bool {
 pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
-    for wanted in &desired.volumes {
+    // Several keys may name the same volume. A definition counts before an external declaration.
+    let (external, own): (Vec<_>, Vec<_>) = desired.volumes.iter().partition(|wanted| wanted.external);
+    let mut by_name = BTreeMap::<&String, VolumeId>::new();
+    for wanted in own.into_iter().chain(external) {
         let name = &wanted.spec.name;
+        if let Some(id) = by_name.get(name) {
+            ids.insert(wanted.key.clone(), id.clone());
+            continue;
+        }
         let has_settings = wanted.spec.labels.keys().any(|label| VolumeSpec::is_setting(label));
         if has_settings {
             let what = format!("volume {name} has x-hoist-move or x-hoist-backup, which");
@@ -139,6 +146,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                 there.id.clone()
             }
         };
+        by_name.insert(name, id.clone());
         ids.insert(wanted.key.clone(), id);
     }
     Ok(ids)
