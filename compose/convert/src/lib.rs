@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use hoist_compose::model::hoist_keys::KeyError;
 use hoist_compose::model::{Project, Service, hoist_keys};
 use hoist_proto::{
-    label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
+    label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE, STACK},
     spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
 };
 use hoist_toolbox::json::digest;
@@ -45,6 +45,17 @@ pub struct DesiredProject {
     pub networks: Vec<DesiredResource<NetworkSpec>>,
     pub volumes: Vec<DesiredResource<VolumeSpec>>,
     pub files: Vec<DesiredFile>,
+}
+
+impl DesiredProject {
+    /// Adds the label by which Docker's clients and users' scripts find the networks and volumes of a stack.
+    pub fn label_as_stack(&mut self) {
+        let networks = self.networks.iter_mut().filter(|one| !one.external).map(|one| &mut one.spec.labels);
+        let volumes = self.volumes.iter_mut().filter(|one| !one.external).map(|one| &mut one.spec.labels);
+        for labels in networks.chain(volumes) {
+            labels.insert(STACK.into(), self.project.clone());
+        }
+    }
 }
 
 /// A service. Fields such as `spec.task.networks` are filled in once the records are known.

@@ -1,7 +1,7 @@
 //! Behaviour of Swarm that stacks and scripts rely on.
 
 use super::{cluster, until};
-use crate::support::{TestHost, wait_until};
+use crate::support::{HOIST, TestHost, wait_until};
 
 const IDLE: &str = "image: busybox, command: sleep 1000, stop_grace_period: 0s";
 
@@ -102,4 +102,18 @@ fn secrets_and_configs_of_a_stack_have_their_declared_names() {
     host.hoist(&["service", "rm", "plain"]).ok();
     host.hoist(&["stack", "rm", "user"]).ok();
     assert!(wait_until(|| names("secret").is_empty() && names("config").is_empty()));
+}
+
+#[test]
+fn networks_and_volumes_of_a_stack_have_its_label() {
+    let host = cluster();
+    let listed =
+        |kind| host.hoist(&[kind, "ls", "-f", "label=com.docker.stack.namespace=s", "--format", "{{.Name}}"]).ok();
+    for client in [HOIST, "docker"] {
+        deploy(&host, "services: {web: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {}}");
+        assert_eq!([listed("network"), listed("volume")], ["s_default\n", "s_data\n"]);
+        host.other(client, &["stack", "rm", "s"]).ok();
+        assert!(wait_until(|| listed("network").is_empty() && running(&host, "name=s_web").is_empty()), "{client}");
+        assert_eq!(listed("volume"), "s_data\n");
+    }
 }

@@ -2,6 +2,7 @@
 
 use hoist_docker::dto::file::SecretOrConfig;
 use hoist_docker::dto::network::Network;
+use hoist_proto::label::PROJECT;
 use hoist_proto::spec::{DownOptions, ProjectEvent};
 
 use super::{label, nothing_in, project_args, services_of};
@@ -41,7 +42,12 @@ async fn remove(cx: &Context, stack: &str, detach: bool) -> Result<(), Failure> 
     for (kind, path) in [("secret", "/secrets"), ("config", "/configs"), ("network", "/networks")] {
         let request = cx.client.get(path).query_opt("filters", filters(&[label(stack)])?);
         let all: Vec<(String, String)> = match kind {
-            "network" => request.answer::<Vec<Network>>().await?.into_iter().map(|one| (one.id, one.name)).collect(),
+            "network" => {
+                let mut networks: Vec<Network> = request.answer().await?;
+                // The project's own are already being removed.
+                networks.retain(|network| !found || !network.labels.contains_key(PROJECT));
+                networks.into_iter().map(|one| (one.id, one.name)).collect()
+            }
             _ => {
                 request.answer::<Vec<SecretOrConfig>>().await?.into_iter().map(|one| (one.id, one.spec.name)).collect()
             }

@@ -96,6 +96,9 @@ impl ControlApi {
             }
         }
         let mut desired = convert(&project, &chosen, &inputs).map_err(ControlError::Invalid)?;
+        if options.stack {
+            desired.label_as_stack();
+        }
         self.keep_followed_images(&mut desired, &mut known).await;
         for image in mounted_images(&desired) {
             known.images.extend(self.inner.images.find(image).await.map(|id| (image.to_owned(), id)));
