@@ -248,3 +248,14 @@ fn exported_archive_has_no_entry_for_its_root() {
     let names: Vec<_> = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into_owned()).collect();
     assert_eq!(names, ["dir", "dir/Dockerfile"].map(std::path::PathBuf::from));
 }
+
+#[test]
+fn home_comes_from_a_mounted_passwd() {
+    let host = host();
+    host.write("etc/passwd", "me:x:4000:4001::/home/me:/bin/sh\n");
+    for mount in ["./etc/passwd:/etc/passwd:ro", "./etc:/etc/"] {
+        let id = run(&host, &format!("run -d -u 4000 -v {mount} busybox sleep 1000"));
+        assert!(run(&host, &format!("exec {id} cat /proc/1/environ")).contains("HOME=/home/me"), "{mount}");
+        assert!(run(&host, &format!("exec {id} env")).contains("HOME=/home/me"), "{mount}");
+    }
+}

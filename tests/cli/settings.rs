@@ -76,6 +76,8 @@ fn log_details_and_initial_console_size_are_applied() {
     host.hoist(&[&["run", "--name", "box"], &options[..], &["busybox", "echo", "line"]].concat()).ok();
     assert_eq!(host.hoist(&["logs", "--details", "box"]).ok(), "WHERE=here%2C%20there,who=me line\n");
     assert_eq!(host.hoist(&["logs", "box"]).ok(), "line\n");
+    let stored = std::fs::read_to_string(host.hoist(&["inspect", "-f", "{{.LogPath}}", "box"]).ok().trim()).unwrap();
+    assert!(stored.contains(r#""stream":"stdout","attrs":{"WHERE":"here, there","who":"me"},"time":"2"#), "{stored}");
 
     let body = r#"{"Image":"busybox","Tty":true,"Cmd":["stty","size"],"HostConfig":{"ConsoleSize":[33,44]}}"#;
     let socket = host.socket().display().to_string();

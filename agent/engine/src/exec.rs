@@ -14,7 +14,7 @@ use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerStatus, ExecInfo, ExecSpec, TerminalSize};
 use crate::record::signal_number;
-use crate::rootfs::{LayerUnion, resolve_job_user, resolve_user};
+use crate::rootfs::{LayerUnion, resolve_container_user, resolve_job_user, resolve_user};
 use crate::spec::{ProcessInput, capabilities, process, with_home};
 use crate::streams::{AttachedStreams, StreamKind};
 use crate::{EngineError, Result};
@@ -194,7 +194,7 @@ impl RunningExec {
                 )));
             }
             Some(run_as) => resolve_job_user(&engine.container_dir(&record.id), &root, run_as)?,
-            None => resolve_user(&root, user_text, &record.spec.group_add)?,
+            None => resolve_container_user(&root, &record.spec, user_text)?,
         };
         let privileged = spec.privileged || record.spec.security.privileged;
         let security = Security { privileged, ..record.spec.security.clone() };

@@ -101,7 +101,10 @@ pub(crate) fn settings(record: &ContainerRecord, log: &Path) -> Result<LogDestin
     let file = LogFileSettings { path: log.to_owned(), ..options.file.clone() };
     let target = match options.driver {
         LogDriverKind::None => return Ok(LogDestination::default()),
-        LogDriverKind::File => return Ok(LogDestination { log: Some(file), send: None }),
+        LogDriverKind::File => {
+            let file = LogFileSettings { attributes: details(record)?.into_iter().collect(), ..file };
+            return Ok(LogDestination { log: Some(file), send: None });
+        }
         LogDriverKind::Syslog => LogForwardTarget::Syslog(SyslogSettings {
             address: options.address.clone(),
             format: options.format,
@@ -247,6 +250,7 @@ impl LogDriverOptions {
                 max_size: Some(DEFAULT_MAX_LOG_BYTES),
                 max_files: DEFAULT_MAX_LOG_FILES,
                 compress: false,
+                attributes: BTreeMap::new(),
             },
             cache: true,
             non_blocking: false,

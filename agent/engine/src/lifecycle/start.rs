@@ -21,7 +21,7 @@ use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerRemoveOptions, ContainerStatus};
 use crate::record::{ContainerRecord, initial_health};
-use crate::rootfs::{LayerUnion, ResolvedUser, reexec_user, resolve_job_user, resolve_user};
+use crate::rootfs::{LayerUnion, ResolvedUser, reexec_user, resolve_container_user, resolve_job_user, resolve_user};
 use crate::spec::{NamespaceChoice, NamespacePaths, OciSpecInput, all_host_devices, build, find_blocks, find_devices};
 use crate::{EngineError, Result, logging};
 
@@ -404,7 +404,7 @@ fn startable(handle: &ContainerHandle) -> Result<()> {
 /// Returns the user of the container's first process.
 fn first_user(root: &LayerUnion, record: &ContainerRecord) -> Result<ResolvedUser> {
     let effective = &record.effective;
-    let user = resolve_user(root, &effective.user, &record.spec.group_add)?;
+    let user = resolve_container_user(root, &record.spec, &effective.user)?;
     let later = if user.uid == 0 && AvailableIds::is_single_id() { reexec_user(root, effective) } else { None };
     Ok(later.and_then(|later| resolve_user(root, &later, &[]).ok()).unwrap_or(user))
 }

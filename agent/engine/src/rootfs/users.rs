@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use hoist_proto::spec::RunAs;
+use hoist_proto::spec::{ContainerSpec, MountKind, RunAs};
 use hoist_toolbox::ids::{self, AvailableIds};
 
 use super::LayerUnion;
@@ -46,6 +46,40 @@ pub(crate) fn resolve_user(root: &LayerUnion, text: &str, extra: &[String]) -> R
     Ok(found)
 }
 
+/// Finds the user of a container's process. As in Docker, the ids come from the container's own files, and the home
+/// directory from the `/etc/passwd` that the process sees, which is often the host's.
+pub(crate) fn resolve_container_user(root: &LayerUnion, spec: &ContainerSpec, text: &str) -> Result<ResolvedUser> {
+    let mut user = resolve_user(root, text, &spec.group_add)?;
+    if let Some(passwd) = mounted_passwd(spec) {
+        user.home = home_of(&passwd, user.uid);
+    }
+    Ok(user)
+}
+
+/// Reads the file that is bound to `/etc/passwd`, by itself or with its directory.
+fn mounted_passwd(spec: &ContainerSpec) -> Option<String> {
+    let source = |target: &str| {
+        let mut binds = spec.mounts.iter().filter(|mount| mount.kind == MountKind::Bind);
+        binds.find(|mount| Path::new(&mount.target) == Path::new(target))?.source.as_ref()
+    };
+    let (dir, name) = match source("/etc/passwd") {
+        Some(file) => {
+            let file = std::fs::canonicalize(file).ok()?;
+            (file.parent()?.to_owned(), file.file_name()?.to_str()?.to_owned())
+        }
+        None => (source("/etc")?.into(), "passwd".to_owned()),
+    };
+    // The container may write there, so the file is read with the same care as one of its own.
+    let bytes = LayerUnion::new(vec![dir]).read(&name).ok()??;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn home_of(passwd: &str, uid: u32) -> Option<String> {
+    let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
+    let fields = lines.find(|fields| fields.get(2).is_some_and(|field| *field == uid.to_string()))?;
+    fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned())
+}
+
 /// The file in a job container's directory that replaces its `/etc/passwd`.
 pub(crate) const PASSWD_FILE: &str = "passwd";
 
@@ -62,9 +96,7 @@ pub(crate) fn resolve_job_user(dir: &Path, root: &LayerUnion, run_as: &RunAs) ->
 /// Returns the identity of an unprivileged host user. Only the home directory is taken from the passwd file: the user
 /// may have built the image, and given the uid another meaning there.
 pub(crate) fn resolve_run_as(passwd: &str, run_as: &RunAs) -> ResolvedUser {
-    let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
-    let line = lines.find(|fields| fields.get(2).is_some_and(|uid| *uid == run_as.uid.to_string()));
-    let home = line.and_then(|fields| fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned()));
+    let home = home_of(passwd, run_as.uid);
     let mut groups = run_as.groups.clone();
     groups.sort();
     groups.dedup();

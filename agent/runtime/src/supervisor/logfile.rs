@@ -32,6 +32,8 @@ pub(super) struct LogFile {
     settings: LogFileSettings,
     file: File,
     size: u64,
+    /// The field `attrs` of each record, with the comma after it; empty if there are no attributes.
+    attributes: String,
     /// Records that are not written yet; empty between two calls.
     batch: Vec<u8>,
     /// The beginnings of unfinished lines, one for stdout and one for stderr.
@@ -47,7 +49,11 @@ impl LogFile {
         let file = open(&settings.path)?;
         let size = file.metadata()?.len();
         let partial = [Vec::new(), Vec::new()];
-        Ok(Self { settings, file, size, batch: Vec::new(), partial, is_cut: false, packing: None })
+        let attributes = match settings.attributes.is_empty() {
+            true => String::new(),
+            false => format!(r#""attrs":{},"#, serde_json::to_string(&settings.attributes)?),
+        };
+        Ok(Self { settings, file, size, attributes, batch: Vec::new(), partial, is_cut: false, packing: None })
     }
 
     /// Appends output of `stream` (0 is stdout, 1 is stderr).
@@ -90,9 +96,11 @@ impl LogFile {
         self.batch.extend_from_slice(br#"{"log":""#);
         escape(&mut self.batch, line);
         self.batch.extend_from_slice(match stream {
-            0 => br#"","stream":"stdout","time":""#,
-            _ => br#"","stream":"stderr","time":""#,
+            0 => br#"","stream":"stdout","#,
+            _ => br#"","stream":"stderr","#,
         });
+        self.batch.extend_from_slice(self.attributes.as_bytes());
+        self.batch.extend_from_slice(br#""time":""#);
         self.batch.extend_from_slice(time.as_bytes());
         self.batch.extend_from_slice(b"\"}\n");
         let first = self.size == 0 && start == 0;
@@ -202,7 +210,13 @@ mod tests {
 
     fn log(max_size: Option<u64>, max_files: u32) -> (tempfile::TempDir, LogFile) {
         let dir = tempfile::tempdir().unwrap();
-        let settings = LogFileSettings { path: dir.path().join("log"), max_size, max_files, compress: false };
+        let settings = LogFileSettings {
+            path: dir.path().join("log"),
+            max_size,
+            max_files,
+            compress: false,
+            attributes: [].into(),
+        };
         (dir, LogFile::open(settings).unwrap())
     }
 

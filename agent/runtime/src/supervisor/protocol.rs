@@ -1,6 +1,7 @@
 //! The messages between a daemon, the zygote and supervisors: JSON over `SOCK_SEQPACKET`, one message per packet, with
 //! descriptors beside it. A message that is too long for a packet is sent as a memory file.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
@@ -112,6 +113,9 @@ pub struct LogFileSettings {
     /// before.
     #[serde(default)]
     pub compress: bool,
+    /// What each record has as `attrs`, for programs that collect the files.
+    #[serde(default)]
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// How output is forwarded.
