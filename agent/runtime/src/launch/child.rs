@@ -133,7 +133,7 @@ fn build(child: &mut ContainerChildContext<'_>) -> Result<AssembledContainer, St
     };
     // Not earlier: `/dev/console` needs a mount point.
     attach::make_tmpfs_readonly(late_readonly)?;
-    runtime_hooks(child)?;
+    runtime_hooks(child, &root_fd)?;
     if own_mounts {
         paths::make_readonly(root_fd.as_fd(), &plan.readonly)?;
         paths::mask(root_fd.as_fd(), &plan.masked, plan.mount_label.as_deref())?;
@@ -320,7 +320,7 @@ fn terminal(
 }
 
 /// Runs the hooks that need the complete tree while the host's root is still there.
-fn runtime_hooks(child: &ContainerChildContext<'_>) -> Result<(), StepError> {
+fn runtime_hooks(child: &ContainerChildContext<'_>, root: &OwnedFd) -> Result<(), StepError> {
     let list = &child.plan.hooks;
     if !hooks::prestart(list).is_empty() || list.create_runtime().as_ref().is_some_and(|list| !list.is_empty()) {
         child.wire.send_to_parent(&ChildMessage::HooksPlease).step("request the hooks")?;
@@ -328,6 +328,8 @@ fn runtime_hooks(child: &ContainerChildContext<'_>) -> Result<(), StepError> {
     }
     let inside = list.create_container().as_deref().unwrap_or_default();
     if !inside.is_empty() {
+        // As in runc, these hooks can name the container's files by relative paths.
+        rustix::process::fchdir(root).step("change to the container's root")?;
         let state = state(child, ContainerState::Creating);
         hooks::run("createContainer", inside, &state, None).map_err(|error| StepError::hook(error.to_string()))?;
     }

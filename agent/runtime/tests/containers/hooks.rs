@@ -126,3 +126,11 @@ fn invalid_hooks_are_rejected() {
         assert!(bundle.run().err.contains("hooks."));
     }
 }
+
+#[test]
+fn create_container_hook_starts_in_the_root_file_system() {
+    let mut bundle = TestBundle::new("cat /etc/from-hook");
+    bundle.spec["hooks"] = json!({ "createContainer": hook("echo hello > etc/from-hook") });
+    let done = bundle.run();
+    assert_eq!((done.code, done.out.as_str()), (0, "hello\n"), "{}", done.err);
+}
