@@ -206,6 +206,7 @@ impl NodeResources {
         let ours = there.as_ref().is_ok_and(|there| {
             there.spec.labels.get(PROJECT) == record.project.as_ref()
                 && there.spec.labels.get(CONFIG_HASH) == record.spec.labels.get(CONFIG_HASH)
+                && there.spec.config_from == record.spec.config_from
                 && there.overlay.map(|overlay| overlay.vni) == record.allocation.as_ref().map(|given| given.vni)
         });
         // Another network may have taken the name meanwhile.

@@ -13,7 +13,7 @@ use axum::{
 };
 use hoist_engine::EventActor;
 use hoist_network::{Endpoint, Network, Subnet};
-use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY_DRIVER};
+use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec};
 
 use crate::{
     ApiState,
@@ -169,7 +169,7 @@ pub async fn create(
             ),
         ));
     }
-    if body.driver == OVERLAY_DRIVER {
+    if spanning::is_requested(&body) {
         return spanning::create(&state, body).await;
     }
     let network = state.engine.networks().create(spec(body)?).await?;
@@ -182,7 +182,7 @@ fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
         return Err(ApiError::bad_request("Ingress networks belong to a cluster, which this node is not part of"));
     }
     if !matches!(body.scope.as_str(), "" | "local") {
-        return Err(ApiError::bad_request(format!("scope {:?} is only supported by the overlay driver", body.scope)));
+        return Err(ApiError::bad_request(format!("invalid scope {:?}: expected local or swarm", body.scope)));
     }
     let ipam = body.ipam.unwrap_or_default();
     let parse = |field: &str, text: &str| {

@@ -1,4 +1,4 @@
-//! Creates, lists and removes networks that span nodes, for the Engine API.
+//! Creates, lists and removes networks with the scope `swarm`, for the Engine API.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ const MAX_NETWORK_NAME_LEN: usize = 255;
 const CONTAINER_STOP_WAIT: Duration = Duration::from_secs(15);
 
 impl ControlApi {
-    /// Returns every network that spans nodes and is not being removed.
+    /// Returns every network with the scope `swarm` that is not being removed.
     pub fn networks(&self) -> Vec<Arc<ClusterNetwork>> {
         self.inner.store.view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect())
     }
@@ -43,17 +43,15 @@ impl ControlApi {
         })
     }
 
-    /// Creates a network that spans nodes. It is set up on each node when a task there first needs it.
+    /// Creates a network with the scope `swarm`. It is set up on each node when a task there first needs it.
     #[hoist_toolbox::boxed]
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId, ControlError> {
         services::check_name(&spec.name, MAX_NETWORK_NAME_LEN, "network")?;
+        check_driver(&spec).map_err(ControlError::Refused)?;
         let id = NetworkId::random();
         self.inner
             .store
             .update(|tx| {
-                if spec.driver != OVERLAY_DRIVER {
-                    return Err(ControlError::Refused(format!("driver {:?} does not span nodes", spec.driver)));
-                }
                 if spec.ingress {
                     let what = "a manually created network for the routing mesh";
                     protocol_version::require(tx, Protocol::CUSTOM_INGRESS_NETWORK, what)
@@ -65,7 +63,9 @@ impl ControlApi {
                     return Err(ControlError::Refused(reason));
                 }
                 // Invalid settings are rejected now; the allocator fills in the unspecified ones later.
-                networks::plan(tx, &spec, None, 0).map_err(ControlError::Refused)?;
+                if spec.driver == OVERLAY_DRIVER {
+                    networks::plan(tx, &spec, None, 0).map_err(ControlError::Refused)?;
+                }
                 let network = ClusterNetwork {
                     id: id.clone(),
                     meta: RecordMeta::default(),
@@ -133,6 +133,22 @@ impl ControlApi {
     }
 }
 
+/// Checks the settings that depend on whether the cluster or each node assigns the addresses.
+fn check_driver(spec: &NetworkSpec) -> Result<(), String> {
+    match spec.driver.as_str() {
+        _ if spec.config_only => {
+            Err("a configuration network belongs to one node: leave out the scope and driver".into())
+        }
+        OVERLAY_DRIVER if spec.config_from.is_some() => {
+            Err("an overlay network cannot use a configuration network: give it its subnets and options".into())
+        }
+        OVERLAY_DRIVER => Ok(()),
+        _ if spec.ingress => Err("a network for the routing mesh needs the overlay driver".into()),
+        "bridge" | "macvlan" | "ipvlan" => Ok(()),
+        driver => Err(format!("invalid driver {driver:?}: expected overlay, bridge, macvlan or ipvlan")),
+    }
+}
+
 /// Checks whether a network may carry the routing mesh: there is only one such network, and only published ports use
 /// it.
 fn may_be_mesh(tables: &Tables, spec: &NetworkSpec) -> Result<(), ControlError> {
@@ -153,7 +169,7 @@ fn may_be_mesh(tables: &Tables, spec: &NetworkSpec) -> Result<(), ControlError> 
 }
 
 fn is_kept(network: &ClusterNetwork) -> bool {
-    network.spans_nodes() && !network.removing
+    network.has_swarm_scope() && !network.removing
 }
 
 fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<ClusterNetwork>, ControlError> {

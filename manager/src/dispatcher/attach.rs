@@ -18,7 +18,7 @@ const ADDRESS_ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Finds a network that containers may be attached to by hand, by its name or id.
 pub(super) fn find<'a>(tables: &'a Tables, name: &str) -> Result<Option<&'a ClusterNetwork>, Status> {
     let by_id = name.parse().ok().and_then(|id| tables.networks().get(&id));
-    let found = by_id.or_else(|| tables.networks().named(name)).filter(|n| n.spans_nodes() && !n.removing);
+    let found = by_id.or_else(|| tables.networks().named(name)).filter(|n| n.has_swarm_scope() && !n.removing);
     let Some(network) = found else { return Ok(None) };
     if network.spec.attachable {
         return Ok(Some(network));

@@ -193,6 +193,12 @@ impl ClusterNetwork {
         !self.external && self.spec.driver == OVERLAY_DRIVER
     }
 
+    /// Whether clients see the network with the scope `swarm`. Unless it spans nodes, each node has its own instance.
+    pub fn has_swarm_scope(&self) -> bool {
+        // On a single machine, the network of a job has neither a project nor a driver.
+        self.spans_nodes() || !self.external && self.project.is_none() && !self.spec.driver.is_empty()
+    }
+
     /// Whether the network's traffic between nodes is encrypted.
     pub fn is_encrypted(&self) -> bool {
         let option = self.spec.options.get(ENCRYPTED_OPTION);

@@ -1,4 +1,4 @@
-//! Networks that span nodes: the cluster's records of them, and this machine's part.
+//! Networks with the scope `swarm`: the cluster's records of them, and this machine's part.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -44,8 +44,9 @@ pub(super) fn find(state: &ApiState, name: &str) -> Option<Arc<ClusterNetwork>> 
 
 /// Returns whether a local network is this node's instance of one of the cluster networks in `wide`.
 pub(super) fn is_local_instance(wide: &[Arc<ClusterNetwork>], network: &Network) -> bool {
-    network.overlay.is_some_and(|overlay| {
-        wide.iter().any(|wide| wide.allocation.as_ref().is_some_and(|given| given.vni == overlay.vni))
+    wide.iter().any(|wide| match network.overlay {
+        Some(overlay) => wide.allocation.as_ref().is_some_and(|given| given.vni == overlay.vni),
+        None => !wide.spans_nodes() && wide.spec.name == network.spec.name,
     })
 }
 
@@ -61,7 +62,7 @@ pub(super) fn is_used(state: &ApiState, network: &ClusterNetwork) -> bool {
 }
 
 pub(super) fn matches_filters(network: &ClusterNetwork, filters: &QueryFilters) -> bool {
-    filters.any("driver", |value| value == OVERLAY_DRIVER)
+    filters.any("driver", |value| *value == network.spec.driver)
         && filters.any("id", |value| network.id.as_str().starts_with(value.as_str()))
         && filters.any("scope", |value| value == "swarm")
         && filters.any("type", |value| value == "custom")
@@ -85,14 +86,14 @@ pub(super) fn show(network: &ClusterNetwork) -> dto::Network {
         id: network.id.to_string(),
         created: time::format_rfc3339(Some(network.meta.created)),
         scope: "swarm".to_owned(),
-        driver: OVERLAY_DRIVER.to_owned(),
+        driver: spec.driver.clone(),
         enable_ipv4: spec.enable_ipv4,
         enable_ipv6: spec.enable_ipv6,
         ipam: show_ipam(&spec.ipam, pools),
         internal: spec.internal,
         attachable: spec.attachable,
         ingress: spec.ingress,
-        config_from: dto::ConfigFrom::default(),
+        config_from: dto::ConfigFrom { network: spec.config_from.clone().unwrap_or_default() },
         config_only: false,
         containers: BTreeMap::new(),
         options,
@@ -124,9 +125,14 @@ pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next
         Ok(bytes) => bytes,
         Err(error) => return ApiError::bad_request(error.to_string()).into_response(),
     };
-    let spans = json::from_slice::<dto::NetworkCreateRequest>(&bytes).is_ok_and(|body| body.driver == OVERLAY_DRIVER);
+    let spans = json::from_slice::<dto::NetworkCreateRequest>(&bytes).is_ok_and(|body| is_requested(&body));
     let request = Request::from_parts(parts, Body::from(bytes));
     if spans { leader::to_leader(With(state), request, next).await } else { next.run(request).await }
+}
+
+/// Returns whether a request is for a network of the cluster.
+pub(super) fn is_requested(body: &dto::NetworkCreateRequest) -> bool {
+    body.driver == OVERLAY_DRIVER || body.scope == "swarm"
 }
 
 pub(super) async fn create(
@@ -148,21 +154,20 @@ pub(super) async fn create(
     // Parse it like a bridge's definition.
     let ingress = body.ingress;
     let spec = super::spec(dto::NetworkCreateRequest { scope: String::new(), ingress: false, ..body })?;
-    let spec = NetworkSpec { ingress, config_only: false, config_from: None, ..spec };
-    let name = spec.name.clone();
-    let id = state.control()?.create_network(spec).await?;
-    publish(state, "create", id.as_str(), &name);
+    let driver = if spec.driver.is_empty() { "bridge".to_owned() } else { spec.driver };
+    let spec = NetworkSpec { ingress, driver, ..spec };
+    let id = state.control()?.create_network(spec.clone()).await?;
+    publish(state, "create", id.as_str(), &spec);
     Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: id.to_string(), warning: String::new() })))
 }
 
 pub(super) async fn remove(state: &ApiState, name: &str) -> Result<StatusCode, ApiError> {
     let removed = state.control()?.remove_network(name).await?;
-    publish(state, "remove", removed.id.as_str(), &removed.spec.name);
+    publish(state, "remove", removed.id.as_str(), &removed.spec);
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn publish(state: &ApiState, action: &str, id: &str, name: &str) {
-    let attributes =
-        BTreeMap::from([("name".to_owned(), name.to_owned()), ("type".to_owned(), OVERLAY_DRIVER.to_owned())]);
+fn publish(state: &ApiState, action: &str, id: &str, spec: &NetworkSpec) {
+    let attributes = BTreeMap::from([("name".to_owned(), spec.name.clone()), ("type".to_owned(), spec.driver.clone())]);
     state.engine.events().publish("network", action, EventActor { id: id.to_owned(), attributes });
 }
