@@ -16,6 +16,8 @@ pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
 pub const IMAGE: &str = "com.docker.compose.image";
 /// The stack.
 pub const STACK: &str = "com.docker.stack.namespace";
+/// The image of a stack's service, without the digest that it was resolved to.
+pub const STACK_IMAGE: &str = "com.docker.stack.image";
 
 /// The id of the task that the container runs.
 pub const TASK: &str = "hoist.task.id";

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use hoist_compose::model::hoist_keys::KeyError;
 use hoist_compose::model::{Project, Service, hoist_keys};
 use hoist_proto::{
-    label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE, STACK},
+    label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE, STACK, STACK_IMAGE},
     spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
 };
 use hoist_toolbox::json::digest;
@@ -48,12 +48,18 @@ pub struct DesiredProject {
 }
 
 impl DesiredProject {
-    /// Adds the label by which Docker's clients and users' scripts find the networks and volumes of a stack.
+    /// Adds the labels by which Docker's clients and users' scripts find the objects of a stack, and its images' names.
     pub fn label_as_stack(&mut self) {
         let networks = self.networks.iter_mut().filter(|one| !one.external).map(|one| &mut one.spec.labels);
         let volumes = self.volumes.iter_mut().filter(|one| !one.external).map(|one| &mut one.spec.labels);
-        for labels in networks.chain(volumes) {
+        let files = self.files.iter_mut().filter(|one| !one.external).map(|one| &mut one.labels);
+        for labels in networks.chain(volumes).chain(files) {
             labels.insert(STACK.into(), self.project.clone());
+        }
+        for DesiredService { spec, .. } in &mut self.services {
+            let image = &spec.task.container.image;
+            let name = image.split_once('@').map_or(image.as_str(), |(name, _digest)| name);
+            spec.labels.insert(STACK_IMAGE.into(), name.to_owned());
         }
     }
 }
@@ -223,7 +229,7 @@ fn one_service(
     DesiredService {
         key: service.name.clone(),
         spec,
-        networks: network::keys(project, service),
+        networks: network::distinct_keys(project, service),
         volumes: mounts::keys(service),
         bound_to: bound_to(project, service),
         chosen,

@@ -1,6 +1,6 @@
 //! Networks, addresses and ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, PublishMode};
@@ -9,11 +9,18 @@ use super::{ConversionErrors, DesiredResource, resource_labels, security::first_
 use crate::pairs::pairs;
 
 /// The networks that a service is on, the most important first.
-pub(super) fn keys(project: &Project, service: &Service) -> Vec<String> {
+fn keys(project: &Project, service: &Service) -> Vec<String> {
     if service.network_mode.is_some() || predefined(project, service).is_some() {
         return Vec::new();
     }
     service.networks_by_priority().into_iter().map(str::to_owned).collect()
+}
+
+/// Like [`keys`], with only the first of several keys that name the same network.
+pub(super) fn distinct_keys(project: &Project, service: &Service) -> Vec<String> {
+    let (mut keys, mut names) = (keys(project, service), BTreeSet::new());
+    keys.retain(|key| project.networks.get(key).is_none_or(|network| names.insert(&network.name)));
+    keys
 }
 
 /// Returns `host` or `none` if the service uses it as an external network, which is how stacks set `network_mode`.
@@ -98,7 +105,7 @@ pub(super) fn attachments(
     service: &Service,
     problems: &mut ConversionErrors,
 ) -> Vec<NetworkAttachment> {
-    let mut attachments = Vec::new();
+    let mut attachments: Vec<NetworkAttachment> = Vec::new();
     for (position, key) in keys(project, service).into_iter().enumerate() {
         let options = service.networks.get(&key).and_then(Option::as_ref).cloned().unwrap_or_default();
         let Some(network) = project.networks.get(&key) else {
@@ -119,6 +126,13 @@ pub(super) fn attachments(
             .iter()
             .filter_map(|text| text.parse().map_err(|_| fail("link-local address", text)).ok())
             .collect();
+        // Several keys may name the same network, to which a container is connected only once.
+        if let Some(first) = attachments.iter_mut().find(|first| first.network == network.name) {
+            aliases.retain(|alias| !first.aliases.contains(alias));
+            first.aliases.extend(aliases);
+            (first.ipv4, first.ipv6) = (first.ipv4.or(ipv4), first.ipv6.or(ipv6));
+            continue;
+        }
         let service_mac = service.mac_address.clone().filter(|_| position == 0);
         attachments.push(NetworkAttachment {
             network: network.name.clone(),

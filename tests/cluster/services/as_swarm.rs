@@ -105,15 +105,39 @@ fn secrets_and_configs_of_a_stack_have_their_declared_names() {
 }
 
 #[test]
-fn networks_and_volumes_of_a_stack_have_its_label() {
+fn objects_of_a_stack_have_its_label() {
     let host = cluster();
+    host.write("text", "content");
     let listed =
         |kind| host.hoist(&[kind, "ls", "-f", "label=com.docker.stack.namespace=s", "--format", "{{.Name}}"]).ok();
     for client in [HOIST, "docker"] {
-        deploy(&host, "services: {web: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {}}");
-        assert_eq!([listed("network"), listed("volume")], ["s_default\n", "s_data\n"]);
+        deploy(
+            &host,
+            "services: {web: {IDLE, volumes: ['data:/data'], secrets: [key], configs: [file]}}
+volumes: {data: {}}\nsecrets: {key: {file: text}}\nconfigs: {file: {file: text}}",
+        );
+        assert_eq!(
+            ["network", "volume", "secret", "config"].map(listed),
+            ["s_default\n", "s_data\n", "s_key\n", "s_file\n"]
+        );
+        let image = ["service", "inspect", "-f", r#"{{index .Spec.Labels "com.docker.stack.image"}}"#, "s_web"];
+        assert_eq!(host.hoist(&image).ok(), "busybox\n");
         host.other(client, &["stack", "rm", "s"]).ok();
-        assert!(wait_until(|| listed("network").is_empty() && running(&host, "name=s_web").is_empty()), "{client}");
+        let are_gone = || ["network", "secret", "config"].map(listed) == [""; 3];
+        assert!(wait_until(|| are_gone() && running(&host, "name=s_web").is_empty()), "{client}");
         assert_eq!(listed("volume"), "s_data\n");
+    }
+}
+
+#[test]
+fn missing_objects_give_the_exit_codes_and_output_of_docker() {
+    let host = cluster();
+    let removed = host.hoist(&["stack", "rm", "none"]);
+    assert!(removed.code == 0 && removed.stderr.contains("nothing found in stack: none"), "{removed:?}");
+    let listed = host.hoist(&["stack", "ps", "none"]);
+    assert_eq!((listed.code, listed.stdout.as_str()), (1, ""));
+    for kind in ["secret", "config"] {
+        let refused = host.hoist(&["service", "create", &format!("--{kind}=none"), "busybox"]).fails(1);
+        assert!(refused.contains(&format!("{kind} not found: none")), "{refused}");
     }
 }

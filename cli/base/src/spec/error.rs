@@ -13,6 +13,9 @@ pub enum SpecError {
     Conflict { flag: &'static str, reason: &'static str },
     #[error("--{flag}: {reason}")]
     File { flag: &'static str, reason: String },
+    /// The flag is valid, but names an object that the daemon does not have.
+    #[error("{kind} not found: {name}; \"hoist {kind} ls\" lists those that exist")]
+    NotFound { kind: &'static str, name: String },
 }
 
 impl SpecError {
@@ -37,6 +40,9 @@ impl SpecError {
 
 impl From<SpecError> for Failure {
     fn from(error: SpecError) -> Self {
-        Self::usage(error.to_string())
+        match error {
+            SpecError::NotFound { .. } => Self::new(error.to_string()),
+            _ => Self::usage(error.to_string()),
+        }
     }
 }

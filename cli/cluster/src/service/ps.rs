@@ -57,18 +57,23 @@ pub fn user_filters(list: &TaskListFlags) -> Result<BTreeMap<String, Vec<String>
     Ok(json::from_str(&filter)?)
 }
 
-/// Shows the tasks that match the filters; returns their number.
+/// Shows the tasks that match the filters.
 #[hoist_toolbox::boxed(local)]
-pub async fn show(
-    cx: &Context,
-    filter: &BTreeMap<String, Vec<String>>,
-    list: &TaskListFlags,
-) -> Result<usize, Failure> {
+pub async fn show(cx: &Context, filter: &BTreeMap<String, Vec<String>>, list: &TaskListFlags) -> Result<(), Failure> {
+    print(cx, find(cx, filter).await?, list).await
+}
+
+/// Returns the tasks that match the filters.
+pub async fn find(cx: &Context, filter: &BTreeMap<String, Vec<String>>) -> Result<Vec<Task>, Failure> {
     let mut filter = filter.clone();
     for node in filter.get_mut("node").into_iter().flatten().filter(|node| *node == "self") {
         *node = cx.client.get("/info").answer::<SystemInfoResponse>().await?.swarm.node_id;
     }
-    let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", json!(filter).to_string()).answer().await?;
+    Ok(cx.client.get("/tasks").query("filters", json!(filter).to_string()).answer().await?)
+}
+
+/// Prints tasks, ordered by service and slot.
+pub async fn print(cx: &Context, mut tasks: Vec<Task>, list: &TaskListFlags) -> Result<(), Failure> {
     let services: Vec<dto::Service> = cx.client.get("/services").answer().await?;
     let nodes = if list.no_resolve { BTreeMap::new() } else { node_names(cx).await };
     let service_name = |id: &str| match services.iter().find(|service| service.id == id) {
@@ -94,8 +99,7 @@ pub async fn show(
         let node = nodes.get(&task.node_id).unwrap_or(&task.node_id).clone();
         rows.push(row(task, shown, node, list.no_trunc));
     }
-    TASK_LIST.print(cx.printer, list.format.format.as_deref(), list.quiet, list.no_trunc, rows)?;
-    Ok(tasks.len())
+    TASK_LIST.print(cx.printer, list.format.format.as_deref(), list.quiet, list.no_trunc, rows)
 }
 
 fn row(task: &Task, name: String, node: String, whole: bool) -> ListRow {

@@ -7,8 +7,11 @@ use crate::{CommandResult, Context, Exit, args::stack::PsArgs, commands::service
 pub async fn run(cx: &Context, args: PsArgs) -> CommandResult {
     let mut filter = tasks::user_filters(&args.list)?;
     filter.entry("label".to_owned()).or_default().push(format!("{STACK_NAMESPACE_LABEL}={}", args.stack));
-    if tasks::show(cx, &filter, &args.list).await? == 0 {
+    // Without a heading: scripts wait for the removal of a stack until the output is empty.
+    let found = tasks::find(cx, &filter).await?;
+    if found.is_empty() {
         return Err(nothing_in(&args.stack));
     }
+    tasks::print(cx, found, &args.list).await?;
     Ok(Exit::OK)
 }

@@ -41,24 +41,27 @@ async fn remove(cx: &Context, stack: &str, detach: bool) -> Result<(), Failure> 
     }
     for (kind, path) in [("secret", "/secrets"), ("config", "/configs"), ("network", "/networks")] {
         let request = cx.client.get(path).query_opt("filters", filters(&[label(stack)])?);
-        let all: Vec<(String, String)> = match kind {
+        let all: Vec<_> = match kind {
             "network" => {
-                let mut networks: Vec<Network> = request.answer().await?;
-                // The project's own are already being removed.
-                networks.retain(|network| !found || !network.labels.contains_key(PROJECT));
-                networks.into_iter().map(|one| (one.id, one.name)).collect()
+                request.answer::<Vec<Network>>().await?.into_iter().map(|one| (one.id, one.name, one.labels)).collect()
             }
             _ => {
-                request.answer::<Vec<SecretOrConfig>>().await?.into_iter().map(|one| (one.id, one.spec.name)).collect()
+                let files: Vec<SecretOrConfig> = request.answer().await?;
+                files.into_iter().map(|one| (one.id, one.spec.name, one.spec.labels)).collect()
             }
         };
-        for (id, name) in all {
+        // The project's own are already being removed.
+        for (id, name, _) in all.into_iter().filter(|(.., labels)| !found || !labels.contains_key(PROJECT)) {
             removed += 1;
             cx.printer.line(format!("Removing {kind} {name}"))?;
             cx.client.delete(format!("{path}/{id}")).done().await?;
         }
     }
-    if found || removed > 0 { Ok(()) } else { Err(nothing_in(stack)) }
+    // Scripts remove a stack before they deploy it, also the first time.
+    if !found && removed == 0 {
+        cx.printer.warn(nothing_in(stack).message);
+    }
+    Ok(())
 }
 
 async fn down(cx: &Context, stack: &str, detach: bool) -> Result<(), Failure> {
