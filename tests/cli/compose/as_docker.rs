@@ -475,3 +475,47 @@ configs: {one: {name: conf, content: text}, two: {name: conf, content: text}}",
     // `down` never removes a network that any key declares as external.
     assert_eq!(host.hoist(&["network", "ls", "-f", "type=custom", "--format", "{{.Name}}"]).ok(), "ext\nown\n");
 }
+
+#[test]
+fn create_leaves_a_changed_service_stopped_and_others_running() {
+    let file = "services: {same: {IDLE}, web: {IDLE, environment: [V=1]}}";
+    let host = project(file);
+    host.hoist(&["up", "-d"]).ok();
+    write_project(&host, &file.replace("V=1", "V=2"));
+    host.hoist(&["compose", "create"]).ok();
+    assert_eq!(
+        host.hoist(&["compose", "ps", "-a", "--format", "{{.Service}} {{.State}}"]).ok(),
+        "same running\nweb created\n"
+    );
+    host.hoist(&["compose", "start"]).ok();
+    assert_eq!(host.hoist(&["exec", "p-web-1", "sh", "-c", "echo $V"]).ok(), "2\n");
+}
+
+#[test]
+fn service_on_two_keys_of_one_network_has_the_aliases_of_both() {
+    let host = project(
+        "services: {web: {IDLE, networks: {a: {aliases: [one]}, b: {aliases: [two]}}}}
+networks: {a: {name: shared}, b: {name: shared}}",
+    );
+    host.hoist(&["up", "-d"]).ok();
+    host.hoist(&["run", "--rm", "--network", "shared", "busybox", "sh", "-c", "ping -c1 one && ping -c1 two"]).ok();
+}
+
+#[test]
+fn watch_creates_and_removes_empty_directories() {
+    let host = project(
+        "services: {app: {IDLE, develop: {watch: [{action: sync, path: src, target: /app, initial_sync: true}]}}}",
+    );
+    host.write("src/main", "code");
+    let empty = host.path().join("src/empty");
+    std::fs::create_dir(&empty).unwrap();
+    host.hoist(&["up", "-d"]).ok();
+    let mut watch = host.command(HOIST).args(["watch", "--no-up"]).stderr(Stdio::null()).spawn().unwrap();
+    let shows = |names: &str| wait_until(|| host.hoist(&["exec", "p-app-1", "ls", "-p", "/app"]).stdout == names);
+    let created = shows("empty/\nmain\n");
+    std::fs::remove_dir(&empty).unwrap();
+    let removed = shows("main\n");
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    assert_eq!((created, removed), (true, true));
+}

@@ -248,7 +248,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
     spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
-    if changed && !running && tasks.values().all(|task| task.status.state.is_final()) {
+    if changed && !running {
         spec.lifecycle = ServiceLifecycle::Created;
     }
     if changed {

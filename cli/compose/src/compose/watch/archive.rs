@@ -35,7 +35,7 @@ pub async fn pack(context: &Context, container: &str, files: &[(PathBuf, String)
         let mut header = owned(header);
         if metadata.is_symlink() {
             archive.append_link(&mut header, relative(target), fs_err::read_link(source)?)?;
-        } else {
+        } else if !metadata.is_dir() {
             // The file may have changed since its size was read.
             let content = fs_err::read(source)?;
             header.set_size(content.len() as u64);
@@ -49,13 +49,17 @@ fn relative(target: &str) -> &Path {
     Path::new(target.trim_start_matches('/'))
 }
 
-/// Returns the files' directories that the container lacks, parents first. The others keep their owners.
+/// Returns the directories among and above the files that the container lacks, parents first. The others keep their owners.
 async fn missing_directories<'a>(
     context: &Context,
     container: &str,
     files: &'a [(PathBuf, String)],
 ) -> Result<BTreeSet<&'a Path>, Failure> {
-    let all: BTreeSet<&Path> = files.iter().flat_map(|(_, target)| relative(target).ancestors().skip(1)).collect();
+    let directories_of = |(source, target): &'a (PathBuf, String)| {
+        let is_directory = source.is_dir() && !source.is_symlink();
+        relative(target).ancestors().skip(usize::from(!is_directory))
+    };
+    let all: BTreeSet<&Path> = files.iter().flat_map(directories_of).collect();
     let mut missing = BTreeSet::new();
     for directory in all.into_iter().filter(|directory| directory.file_name().is_some()) {
         let request = context.client.head(format!("/containers/{container}/archive"));

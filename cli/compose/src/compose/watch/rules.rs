@@ -144,8 +144,11 @@ fn patterns(text: &str) -> impl Iterator<Item = &str> {
 fn snapshot(root: &Path, filter: &WatchFilter) -> Result<FileSnapshot, Failure> {
     let WatchFilter { ignore, build, include } = filter;
     let manifest = walk(root, ignore).map_err(|error| Failure::from_error(&error))?;
+    let is_empty = |path: &str| std::fs::read_dir(root.join(path)).is_ok_and(|mut entries| entries.next().is_none());
     let files = manifest.entries.into_iter().filter_map(|entry| {
         let kind = match entry.kind {
+            // Other directories are created with their files.
+            EntryKind::Directory if is_empty(&entry.path) => "empty directory".to_owned(),
             EntryKind::Directory | EntryKind::Pipe => return None,
             EntryKind::File { size, .. } => format!("file of {size}"),
             EntryKind::Link { target } => format!("link to {target}"),
