@@ -88,7 +88,7 @@ fn invalid_requests_get_docker_error_messages() {
     assert_eq!(host.hoist(&["inspect", "-f", format, "opts"]).ok(), "{\"com.example.a\":\"b\"}\n");
     // Fields that old and new clients look for.
     let old = json(&host, "GET", "/v1.49/info", "").1;
-    assert!(old["BridgeNfIptables"].is_boolean() && old["BridgeNfIp6tables"].is_boolean());
+    assert!(old["BridgeNfIptables"] == false && old["BridgeNfIp6tables"] == false);
     // The real runc is installed, so its name cannot stand for Hoist's runtime.
     assert_eq!((&old["DefaultRuntime"], old["Runtimes"]["runc"].is_object()), (&"hoist".into(), true));
     assert!(json(&host, "GET", "/v1.50/info", "").1["BridgeNfIptables"].is_null());

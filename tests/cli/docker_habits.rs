@@ -1,6 +1,10 @@
 //! Sequences of commands that work with Docker, and that users' scripts rely on.
 
-use std::{fs::File, os::unix::fs::FileTypeExt, process::Command};
+use std::{
+    fs::File,
+    os::unix::fs::{FileTypeExt, MetadataExt},
+    process::Command,
+};
 
 use crate::support::{HOIST, TestHost, wait_until};
 
@@ -258,4 +262,80 @@ fn home_comes_from_a_mounted_passwd() {
         assert!(run(&host, &format!("exec {id} cat /proc/1/environ")).contains("HOME=/home/me"), "{mount}");
         assert!(run(&host, &format!("exec {id} env")).contains("HOME=/home/me"), "{mount}");
     }
+}
+
+#[test]
+fn cp_out_of_a_container_keeps_the_tree_for_every_spelling_of_the_source() {
+    let host = host();
+    let script = "mkdir -p /m/d; echo 1 >/m/a; echo 2 >/m/d/a; ln /m/d/a /m/hard; ln -s d/a /m/link; mkfifo /m/pipe; \
+        chown 7:8 /m/d /m/pipe; touch -d @978307200 /m/d";
+    host.hoist(&["run", "--name", "box", "-w", "/", "busybox", "sh", "-c", script]).ok();
+    for (at, (source, exists, top)) in [
+        ("/m", false, ""),
+        ("/m/", false, ""),
+        ("/m/.", false, ""),
+        ("/m", true, "m"),
+        ("/m/.", true, ""),
+        ("m/./", true, ""),
+        ("/m/d/..", false, ""),
+        ("/", false, "m"),
+        ("/.", true, "m"),
+        (".", true, "m"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let out = host.path().join(format!("out{at}"));
+        if exists {
+            std::fs::create_dir(&out).unwrap();
+        }
+        run(&host, &format!("cp -a box:{source} out{at}"));
+        let path = |name: &str| out.join(top).join(name);
+        let read = |name| std::fs::read_to_string(path(name)).unwrap_or_else(|error| format!("{name}: {error}"));
+        assert_eq!(["a", "d/a", "hard", "link"].map(read), ["1\n", "2\n", "2\n", "2\n"], "{source}");
+        let (directory, pipe) = (path("d").metadata().unwrap(), path("pipe").metadata().unwrap());
+        assert_eq!((directory.uid(), directory.mtime(), pipe.gid()), (7, 978_307_200, 8), "{source}");
+    }
+}
+
+#[test]
+fn export_of_a_running_container_has_its_files_without_its_mounts() {
+    let host = host();
+    run(&host, "run -d --name box -v data:/data --tmpfs /scratch busybox sleep 1000");
+    run(&host, "exec box touch /own /data/mounted /scratch/mounted");
+    for next in ["stop -t0 box", "start box"] {
+        run(&host, "export -o box.tar box");
+        let names = host.other("tar", &["tf", "box.tar"]).ok();
+        let has = |name: &str| names.lines().any(|line| line == name);
+        assert!(has("own") && has("data/") && !has("./") && !names.contains("mounted"), "{names}");
+        run(&host, next);
+    }
+}
+
+#[test]
+fn saved_files_have_the_time_of_their_image() {
+    let host = host();
+    run(&host, "save -o image.tar busybox");
+    let created = run(&host, "inspect -f {{.Created}} busybox")[..19].replace('T', " ");
+    let listed = host.other("tar", &["tvf", "image.tar", "--utc", "--full-time"]).ok();
+    assert!(listed.lines().count() > 3 && listed.lines().all(|line| line.contains(&created)), "{created}\n{listed}");
+}
+
+#[test]
+fn commit_keeps_the_order_of_the_containers_variables() {
+    let host = host();
+    run(&host, "run --name box -e Z=1 -e PATH=/bin -e A=2 busybox true");
+    run(&host, "commit box copy");
+    assert_eq!(run(&host, "inspect -f {{.Config.Env}} copy"), run(&host, "inspect -f {{.Config.Env}} box"));
+}
+
+#[test]
+fn sharing_of_a_cache_mount_can_be_a_variable() {
+    let host = host();
+    host.write(
+        "c/Dockerfile",
+        "FROM busybox\nARG MODE=locked\nRUN --mount=type=cache,target=/c,sharing=$MODE test -d /c\n",
+    );
+    run(&host, "build c");
+    assert!(host.hoist(&["build", "--build-arg", "MODE=own", "c"]).fails(1).contains("sharing=own: expected shared"));
 }

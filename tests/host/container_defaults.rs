@@ -61,3 +61,34 @@ fn import_accepts_zstd_with_a_long_window() {
     std::fs::write(host.path().join("long.tar.zst"), frame).unwrap();
     host.hoist(&["import", "long.tar.zst", "long"]).ok();
 }
+
+#[test]
+fn mtab_exists_unless_the_image_has_its_own_and_is_not_a_change() {
+    let host = TestHost::new();
+    host.busybox();
+    host.write("context/Dockerfile", "FROM busybox\nRUN chown 5:6 /etc && chmod 751 /etc\n");
+    host.hoist(&["build", "-t", "plain", "context"]).ok();
+    let shown =
+        host.hoist(&["run", "--name", "box", "plain", "sh", "-c", "readlink /etc/mtab; stat -c '%u:%g %a' /etc"]);
+    assert_eq!(shown.ok(), "/proc/mounts\n5:6 751\n");
+    assert_eq!(host.hoist(&["diff", "box"]).ok(), "");
+    host.hoist(&["commit", "box", "copy"]).ok();
+    host.write("context/Dockerfile", "FROM copy\nRUN test ! -L /etc/mtab && echo own >/etc/mtab\n");
+    host.hoist(&["build", "-t", "own", "context"]).ok();
+    assert_eq!(host.hoist(&["run", "--rm", "own", "cat", "/etc/mtab"]).ok(), "own\n");
+}
+
+#[test]
+fn defaults_of_the_daemon_apply_to_builds_and_outlast_a_change() {
+    let mut host = TestHost::with_flags(&["--init", "--default-cgroupns-mode", "host"]);
+    host.busybox();
+    let namespace = std::fs::read_link("/proc/self/ns/cgroup").unwrap();
+    let check = format!("FROM busybox\nRUN test \"$(readlink /proc/self/ns/cgroup)\" = '{}'\n", namespace.display());
+    host.write("context/Dockerfile", &check);
+    host.hoist(&["build", "context"]).ok();
+    host.hoist(&["create", "--name", "box", "busybox", "sh", "-c", "test $$ != 1"]).ok();
+    assert_eq!(host.hoist(&["inspect", "-f", "{{json .HostConfig.Init}}", "box"]).ok(), "null\n");
+    host.restart_with(&[]);
+    host.hoist(&["start", "-a", "box"]).ok();
+    host.hoist(&["run", "--rm", "busybox", "sh", "-c", "test $$ = 1"]).ok();
+}

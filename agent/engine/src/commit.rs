@@ -6,7 +6,8 @@ use hoist_image::{CommitOptions, ContainerConfig, Image};
 use hoist_proto::spec::{ContainerSpec, MountKind};
 
 use crate::inner::EngineInner;
-use crate::model::{CONTAINER_MARKER_FILE, ContainerStatus, EffectiveConfig};
+use crate::lifecycle::STANDARD_FILES;
+use crate::model::{ContainerStatus, EffectiveConfig};
 use crate::{EngineError, Result};
 
 impl EngineInner {
@@ -38,7 +39,7 @@ impl EngineInner {
         let comment = options.comment.clone().unwrap_or_default();
         let name = options.reference.as_ref().map(hoist_image::Reference::familiar).unwrap_or_default();
         let mut left_out = handle.cell().state.device_places.clone();
-        left_out.push(CONTAINER_MARKER_FILE.to_owned());
+        left_out.extend(STANDARD_FILES.map(str::to_owned));
         let options = CommitOptions { config, left_out, base: record.image_id.parse().ok(), ..options };
         let image = self.options.images.commit(handle.id.as_str(), options).await;
         if frozen {
@@ -62,7 +63,8 @@ impl EngineInner {
 
 /// Converts the container's settings to an image configuration, without the variables that every container is given.
 fn image_config(effective: &EffectiveConfig, spec: &ContainerSpec, image_env: &[String]) -> ContainerConfig {
-    let env = effective.env.iter().filter(|line| spec.env.contains(line) || image_env.contains(line));
+    let env = effective.own_env.as_ref().unwrap_or(&effective.env).iter();
+    let env = env.filter(|line| effective.env.contains(line) && (spec.env.contains(line) || image_env.contains(line)));
     let list = |words: &[String]| Some(words.to_vec()).filter(|words| !words.is_empty());
     let anonymous = spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume && mount.source.is_none());
     let anonymous = anonymous.map(|mount| &mount.target).filter(|target| !effective.volumes.contains(target));

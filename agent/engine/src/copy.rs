@@ -1,5 +1,7 @@
 //! Copies files into and out of containers, given by name: selects the file tree, and publishes events.
 
+use hoist_runtime::file_tree::root_mount_of;
+use hoist_toolbox::blocking;
 use tokio::io::AsyncRead;
 
 use crate::Result;
@@ -73,7 +75,12 @@ impl EngineInner {
     pub(crate) async fn export(&self, name: &str) -> Result<Box<dyn AsyncRead + Send + Unpin>> {
         let handle = self.registry.find(name)?;
         // Only the container's own files, without its mounts.
-        let root = self.options.images.mount(handle.id.as_str(), false).await?;
+        let pid = handle.cell().state.pid;
+        // A second mount of files that are in use need not show their changes, so it is only the fallback.
+        let root = match blocking(move || root_mount_of(pid?).ok()).await {
+            Some(root) => root,
+            None => self.options.images.mount(handle.id.as_str(), false).await?,
+        };
         let stream = files::export(ContainerRoot { name: name.to_owned(), root });
         self.publish(&handle, "export", &[]);
         Ok(stream)

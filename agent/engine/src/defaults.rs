@@ -3,6 +3,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use hoist_proto::spec::{ContainerSpec, Logging, NamespaceMode, SeccompChoice, Ulimit};
+use hoist_runtime::cgroup;
 
 use crate::EngineError;
 
@@ -66,10 +67,11 @@ impl ContainerDefaults {
         if spec.dns_options.is_empty() {
             spec.dns_options.clone_from(&self.dns_options);
         }
-        if self.init {
-            spec.init = spec.init.or(Some(true));
-        }
         spec.security.no_new_privileges |= self.no_new_privileges;
+        // As in Docker: with cgroup v1, monitoring agents find other containers in their own /sys/fs/cgroup.
+        if spec.security.privileged && spec.namespaces.cgroup == NamespaceMode::Default && !cgroup::is_v2_only() {
+            spec.namespaces.cgroup = NamespaceMode::Host;
+        }
         for (own, default) in
             [(&mut spec.namespaces.ipc, &self.ipc), (&mut spec.namespaces.cgroup, &self.cgroup_namespace)]
         {
@@ -126,7 +128,7 @@ mod tests {
         let mut spec = ContainerSpec::default();
         defaults.fill(&mut spec);
         assert_eq!((spec.logging, spec.ulimits), (defaults.logging.clone(), defaults.ulimits.clone()));
-        assert_eq!((spec.shm_size, spec.init), (Some(1 << 20), Some(true)));
+        assert_eq!((spec.shm_size, spec.init), (Some(1 << 20), None));
 
         let own = Ulimit { name: "nofile".into(), soft: 1, hard: 1 };
         let mut spec = ContainerSpec {

@@ -240,7 +240,7 @@ impl Engine {
         let warnings = crate::spec::check_limits(&spec, &self.inner.options.cgroup_parent)?;
         let mut created = self.inner.metrics.time(ContainerAction::Create, self.inner.create(spec)).await?;
         created.warnings.extend(warnings);
-        self.inner.create_marker_file(&created.id).await;
+        self.inner.create_standard_files(&created.id).await;
         Ok(created)
     }
 
@@ -256,7 +256,7 @@ impl Engine {
         let warnings = crate::spec::check_limits(&spec, &self.inner.options.cgroup_parent)?;
         let mut created = self.inner.metrics.time(ContainerAction::Create, self.inner.create_to_start(spec)).await?;
         created.warnings.extend(warnings);
-        self.inner.create_marker_file(&created.id).await;
+        self.inner.create_standard_files(&created.id).await;
         Ok(created)
     }
 

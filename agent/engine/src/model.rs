@@ -10,9 +10,6 @@ use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Re
 pub use hoist_runtime::launch::TerminalSize;
 use serde::{Deserialize, Serialize};
 
-/// The empty file by which programs such as systemd detect that they run in a container.
-pub(crate) const CONTAINER_MARKER_FILE: &str = "/.dockerenv";
-
 /// The result of [`Engine::create`](crate::Engine::create).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedContainer {
@@ -146,6 +143,9 @@ pub struct EffectiveConfig {
     /// The variables from the spec and the image, without those that every container is given; a name without a value
     /// unsets the variable. `None` in records of earlier versions.
     pub own_env: Option<Vec<String>>,
+    /// Whether the daemon gave containers an init process by default when this one was created.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub default_init: bool,
     pub working_dir: String,
     pub user: String,
     pub hostname: String,

@@ -156,7 +156,7 @@ impl EngineInner {
         let pids = blocking(list).await?;
         let record = handle.record();
         // Hoist's init has no room for the command in its own command line.
-        let init = (record.spec.init == Some(true)).then(|| {
+        let init = record.has_init().then(|| {
             let command = [&record.effective.entrypoint[..], &record.effective.command].concat();
             (pid, format!("init -- {}", command.join(" ")))
         });

@@ -1,11 +1,11 @@
-//! Assembles the file tree of a container that is not running, so that files can be copied into it and out of it.
+//! Opens the file tree of a container from outside, so that files can be copied into it and out of it.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::{io, panic, thread};
 
 use rustix::fs::{CWD, Mode, OFlags};
-use rustix::thread::UnshareFlags;
+use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
 use crate::launch::step::{StepError, StepResultExt};
 use crate::launch::{LaunchError, Rootfs};
@@ -99,6 +99,22 @@ impl FileTree {
         }?;
         sys::attach(source, target.as_fd())
     }
+}
+
+/// Returns the root file system of a running container's process (`O_PATH`), without the mounts below it.
+///
+/// # Errors
+/// Fails if the process has exited, or if the kernel does not let the mounts be separated.
+pub fn root_mount_of(pid: i32) -> io::Result<OwnedFd> {
+    let namespace = fs_err::File::open(format!("/proc/{pid}/ns/mnt"))?;
+    // Only a thread in a mount's namespace can copy it.
+    let copy = || {
+        // SAFETY: this flag separates only this thread's root and working directory, not its descriptors.
+        unsafe { rustix::thread::unshare_unsafe(UnshareFlags::FS) }?;
+        rustix::thread::move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
+        sys::clone_tree(CWD, c"/", false, false)
+    };
+    thread::scope(|scope| scope.spawn(copy).join()).unwrap_or_else(|cause| panic::resume_unwind(cause))
 }
 
 impl TreeBind {

@@ -37,10 +37,11 @@ pub async fn info(
     if let Some(own) = known_runtimes.get(runtimes.default_name()).cloned() {
         known_runtimes.entry(default_runtime.clone()).or_insert(own);
     }
-    // Version 1.50 has removed these fields.
+    // These fields are always false since version 1.48, and were removed in 1.50.
     let filters_bridges = |family: &str| {
         let path = format!("/proc/sys/net/bridge/bridge-nf-call-{family}");
-        (version < ApiVersion(1, 50)).then(|| fs_err::read_to_string(path).is_ok_and(|text| text.trim() == "1"))
+        let is_on = || fs_err::read_to_string(path).is_ok_and(|text| text.trim() == "1");
+        (version < ApiVersion(1, 50)).then(|| version < ApiVersion(1, 48) && is_on())
     };
     let host = HostSummary::read();
     let devices = devices(&state).await?;

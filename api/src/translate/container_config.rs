@@ -22,23 +22,6 @@ use crate::{
 
 /// Docker's default size of `/dev/shm`.
 const DEFAULT_SHM_SIZE: i64 = 64 << 20;
-/// The paths that Docker masks or makes read-only by default; the runtime has the same lists.
-const DEFAULT_MASKED_PATHS: [&str; 13] = [
-    "/proc/acpi",
-    "/proc/asound",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/sys/devices/virtual/powercap",
-    "/sys/firmware",
-    "/sys/fs/selinux",
-];
-const DEFAULT_READONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Returns `Config`: the spec, completed with the image's settings.
 pub fn config(container: &Container, version: ApiVersion) -> Config {
@@ -338,8 +321,8 @@ fn paths(host: &mut HostConfig, spec: &ContainerSpec) {
         None if open => None,
         None => Some(default.iter().map(|path| (*path).to_owned()).collect()),
     };
-    host.masked_paths = shown(&security.masked_paths, &DEFAULT_MASKED_PATHS);
-    host.readonly_paths = shown(&security.readonly_paths, &DEFAULT_READONLY_PATHS);
+    host.masked_paths = shown(&security.masked_paths, &hoist_engine::MASKED_PATHS);
+    host.readonly_paths = shown(&security.readonly_paths, &hoist_engine::READ_ONLY_PATHS);
 }
 
 /// Returns Docker's name for a container's network mode.

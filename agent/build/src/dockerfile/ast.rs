@@ -187,7 +187,8 @@ pub enum MountKind {
         id: Option<SpannedWord>,
         from: Option<SpannedWord>,
         source: Option<SpannedWord>,
-        sharing: CacheSharing,
+        /// A [`CacheSharing`].
+        sharing: Option<SpannedWord>,
         read_only: bool,
         /// Octal; defaults to 0755.
         mode: Option<SpannedWord>,
@@ -223,6 +224,18 @@ pub enum CacheSharing {
     Shared,
     Private,
     Locked,
+}
+
+impl CacheSharing {
+    /// Returns the mode with this name, in any case.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        match name.to_ascii_lowercase().as_str() {
+            "shared" => Some(Self::Shared),
+            "private" => Some(Self::Private),
+            "locked" => Some(Self::Locked),
+            _ => None,
+        }
+    }
 }
 
 /// The common part of `COPY` and `ADD`.

@@ -66,10 +66,7 @@ pub(super) fn mount(value: &FlagValue<'_>, span: Span) -> Result<MountFlag, Erro
             id: options.id.take(),
             from: options.from.take(),
             source: options.source.take(),
-            sharing: match options.sharing.take() {
-                Some(word) => sharing(&word)?,
-                None => CacheSharing::default(),
-            },
+            sharing: sharing(options.sharing.take())?,
             read_only: read_only.is_some_and(|(read_only, _)| read_only),
             mode: octal(options.mode.take())?,
             uid: options.uid.take(),
@@ -187,16 +184,15 @@ impl RawMountOptions {
     }
 }
 
-fn sharing(word: &SpannedWord) -> Result<CacheSharing, Error> {
-    match word.text.to_ascii_lowercase().as_str() {
-        "shared" => Ok(CacheSharing::Shared),
-        "private" => Ok(CacheSharing::Private),
-        "locked" => Ok(CacheSharing::Locked),
-        other => {
+/// Checks a sharing mode, unless it contains variables.
+fn sharing(word: Option<SpannedWord>) -> Result<Option<SpannedWord>, Error> {
+    match &word {
+        Some(SpannedWord { text, span, .. }) if !text.contains('$') && CacheSharing::named(text).is_none() => {
             let known = ["shared", "private", "locked"];
-            Err(Error::at(word.span, format!("found sharing={other}, expected {}", known.join(", ")))
-                .suggest(closest_match(other, known)))
+            Err(Error::at(*span, format!("found sharing={text}, expected {}", known.join(", ")))
+                .suggest(closest_match(text, known)))
         }
+        _ => Ok(word),
     }
 }
 

@@ -103,7 +103,9 @@ fn run_flags_are_parsed_and_validated() {
         panic!()
     };
     assert_eq!(run.mounts.len(), 5);
-    assert!(matches!(&run.mounts[0].kind, MountKind::Cache { sharing: CacheSharing::Locked, read_only: true, .. }));
+    assert!(
+        matches!(&run.mounts[0].kind, MountKind::Cache { sharing: Some(sharing), read_only: true, .. } if sharing.text == "locked")
+    );
     assert!(
         matches!(&run.mounts[1].kind, MountKind::Bind { from: Some(from), writable: true, .. } if from.text == "base")
     );

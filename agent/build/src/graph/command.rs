@@ -197,12 +197,16 @@ impl StageLowering {
                     None => id,
                 };
                 let (mode, uid, gid) = (octal(mode, 0o755)?, number(uid, 0)?, number(gid, 0)?);
+                let sharing = match text(sharing)? {
+                    Some(name) => dockerfile::CacheSharing::named(&name)
+                        .ok_or_else(|| wrong(format!("sharing={name}: expected shared, private or locked")))?,
+                    None => dockerfile::CacheSharing::default(),
+                };
                 let from = match from {
                     Some(word) => Some(self.origin(lower, instruction, word).await?),
                     None => None,
                 };
-                let kind =
-                    MountKind::Cache { id, from, source, sharing: *sharing, read_only: *read_only, mode, uid, gid };
+                let kind = MountKind::Cache { id, from, source, sharing, read_only: *read_only, mode, uid, gid };
                 StepMount { target, kind }
             }
             dockerfile::MountKind::Tmpfs { size } => {

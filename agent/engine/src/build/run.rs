@@ -8,7 +8,7 @@ use std::sync::Arc;
 use hoist_build::{OutputSink, RunRequest, StepOutputStream};
 use hoist_image::BuildLayer;
 use hoist_proto::id::ContainerId;
-use hoist_proto::spec::{ContainerSpec, Resources, Security};
+use hoist_proto::spec::{ContainerSpec, Namespaces, Resources, Security};
 use hoist_runtime::supervisor::{
     AttachedStreamSet, RootfsSpec, SPEC_FILE, SupervisorReply, SupervisorRequest, SupervisorStartRequest,
 };
@@ -182,7 +182,9 @@ impl BuildStepSandbox<'_> {
     /// Describes the step as if it were a container, so that its runtime configuration can be generated.
     fn record(&self) -> ContainerRecord {
         let request = self.request;
+        let cgroup = self.engine.options.defaults.cgroup_namespace.clone().unwrap_or_default();
         let spec = ContainerSpec {
+            namespaces: Namespaces { cgroup, ..Namespaces::default() },
             network_mode: network::mode(request),
             extra_hosts: Vec::new(),
             shm_size: request.shm_size,

@@ -2,20 +2,20 @@
 
 use hoist_image::{ChangeKind, FileChange};
 
-use crate::model::CONTAINER_MARKER_FILE;
+use crate::lifecycle::STANDARD_FILES;
 
 /// Mount points that exist in every container. If the image lacks them, they are created empty; Docker counts them as
 /// part of the image.
 const STANDARD_MOUNT_POINTS: [&str; 9] =
     ["/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/proc", "/sys"];
 
-/// Leaves out the mount points, also those of devices, the marker file, and directories that changed only because of them.
+/// Leaves out the mount points, also those of devices, the standard files, and directories that changed only because of them.
 pub(crate) fn without_mount_points(mut changes: Vec<FileChange>, of_devices: &[String]) -> Vec<FileChange> {
     let is_place = |change: &FileChange| {
         let path = change.path.as_str();
         change.kind == ChangeKind::Added
             && (STANDARD_MOUNT_POINTS.contains(&path)
-                || path == CONTAINER_MARKER_FILE
+                || STANDARD_FILES.contains(&path)
                 || of_devices.contains(&change.path))
     };
     let parents: Vec<String> = changes

@@ -50,7 +50,7 @@ pub(crate) fn copy_from(place: ContainerRoot, path: &str) -> Result<(PathStat, B
 
 /// Returns the whole tree as an archive.
 pub(crate) fn export(place: ContainerRoot) -> Box<dyn AsyncRead + Send + Unpin> {
-    stream(place, PathBuf::new(), ArchiveOptions::default())
+    stream(place, PathBuf::new(), ArchiveOptions { without_root: true, ..ArchiveOptions::default() })
 }
 
 /// Refuses a directory on a read-only mount.

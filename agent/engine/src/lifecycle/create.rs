@@ -10,7 +10,7 @@ use hoist_proto::unit::parse_bytes;
 use super::{job, labels, mounts};
 use crate::container::{ContainerHandle, write_json};
 use crate::inner::EngineInner;
-use crate::model::{ContainerRemoveOptions, ContainerRunState, CreatedContainer};
+use crate::model::{ContainerRemoveOptions, ContainerRunState, CreatedContainer, EffectiveConfig};
 use crate::record::{ContainerRecord, PlannedMount, effective, initial_health, links};
 use crate::spec::{capabilities, find_blocks, limits, seccomp};
 use crate::{EngineError, Result};
@@ -95,6 +95,7 @@ impl EngineInner {
             _ => hoist_toolbox::host_name(),
         };
         let effective = effective(&spec, &image.config.config, id, &shared_name)?;
+        let effective = EffectiveConfig { default_init: self.options.defaults.init, ..effective };
         check_limits_and_profiles(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
@@ -187,7 +188,7 @@ impl EngineInner {
     fn choose_runtime(&self, spec: &mut ContainerSpec) -> Result<()> {
         let runtimes = self.runtimes();
         let name = spec.runtime.as_deref().filter(|name| !name.is_empty()).unwrap_or(runtimes.default_name());
-        if runtimes.find(name)?.is_some() && spec.init == Some(true) {
+        if runtimes.find(name)?.is_some() && spec.init.unwrap_or(self.options.defaults.init) {
             return Err(EngineError::InvalidParameter(format!(
                 "an init process is only supported by runtime \"hoist\", not by {name:?}"
             )));

@@ -218,7 +218,7 @@ impl EngineInner {
                 volatile: LayerDurability::of(spec) != LayerDurability::Full,
             },
             cgroup,
-            init: spec.init.unwrap_or(false),
+            init: record.has_init(),
             tty: spec.tty,
             size,
             open_stdin: spec.open_stdin,
@@ -346,11 +346,15 @@ impl EngineInner {
     fn namespace_of(&self, name: &str, kind: &str) -> Result<PathBuf> {
         let other = self.registry.find(name)?;
         let pid = other.cell().state.pid.ok_or_else(|| {
-            // Docker's clients know these two wordings.
-            EngineError::Conflict(match kind {
-                "net" => format!("cannot join network namespace of a non running container: {name}"),
-                _ => format!("failed to join {} namespace: container {name} is not running", kind.to_uppercase()),
-            })
+            // Docker's clients know these two wordings, each with its status.
+            if kind == "net" {
+                return EngineError::Conflict(format!(
+                    "cannot join network namespace of a non running container: {name}"
+                ));
+            }
+            let (kind, id) = (kind.to_uppercase(), &other.id);
+            let message = format!("failed to join {kind} namespace: container {id} is not running; start {name} first");
+            EngineError::Start { message, exit_code: 125 }
         })?;
         Ok(PathBuf::from(format!("/proc/{pid}/ns/{kind}")))
     }

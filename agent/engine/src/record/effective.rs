@@ -66,6 +66,7 @@ pub(crate) fn effective(
     });
     exposed_ports.dedup();
     let mut effective = EffectiveConfig {
+        default_init: false,
         env: environment(spec, image, &hostname),
         own_env: Some(own(spec, image)),
         entrypoint,

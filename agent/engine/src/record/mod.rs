@@ -49,6 +49,11 @@ pub(crate) struct PlannedMount {
 }
 
 impl ContainerRecord {
+    /// Returns whether the container's command runs under an init process.
+    pub(crate) fn has_init(&self) -> bool {
+        self.spec.init.unwrap_or(self.effective.default_init)
+    }
+
     /// Returns whether the container runs a task, so that the node's agent decides when it starts.
     pub(crate) fn belongs_to_task(&self) -> bool {
         // Do not use the effective labels: an image that was committed from a task's container has this label too.

@@ -64,7 +64,8 @@ pub(crate) struct NamespacePaths {
     pub uts: NamespaceChoice,
 }
 
-const MASKED_PATHS: [&str; 12] = [
+/// The paths that containers cannot read by default.
+pub const MASKED_PATHS: [&str; 12] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -78,7 +79,8 @@ const MASKED_PATHS: [&str; 12] = [
     "/sys/firmware",
     "/sys/devices/virtual/powercap",
 ];
-const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+/// The paths that containers cannot write by default.
+pub const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Builds the OCI spec of a container that is about to start.
 pub(crate) fn build(input: &OciSpecInput<'_>) -> Result<Spec> {

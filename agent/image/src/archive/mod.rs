@@ -25,7 +25,7 @@ pub struct ArchiveOptions {
     pub whiteouts: bool,
     /// Whether to follow the path itself if it is a symbolic link (inside the root). Links below it are never followed.
     pub follow: bool,
-    /// The names in the archive of files that are left out as long as they are empty.
+    /// The names in the archive of files that are left out as long as they are empty or symbolic links.
     pub left_out: std::collections::HashSet<Vec<u8>>,
 }
 

@@ -142,7 +142,8 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
             Err(e) => return Err(fail("look at")(e)),
         };
         let kind = FileType::from_raw_mode(stat.st_mode);
-        if kind == FileType::RegularFile && stat.st_size == 0 && self.options.left_out.contains(&name) {
+        let has_no_data = kind == FileType::Symlink || kind == FileType::RegularFile && stat.st_size == 0;
+        if has_no_data && self.options.left_out.contains(&name) {
             return Ok(None);
         }
         if self.options.whiteouts {

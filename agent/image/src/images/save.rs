@@ -23,7 +23,7 @@ use super::{
 use crate::error::Error;
 use crate::reference::Reference;
 use crate::store::{BlobStore, IndexRecord, StoreRecords};
-use crate::tarball::{TarEntry, TarEntryKind, TarWriter};
+use crate::tarball::{TarEntry, TarEntryKind, TarTimestamp, TarWriter};
 
 /// An entry of Docker's `manifest.json`.
 #[derive(Serialize)]
@@ -152,9 +152,16 @@ impl ImageStore {
             kept.push(gathered);
         }
         let docker = Some(docker).filter(|_| format == SaveFormat::Docker);
-        let written = self.write_layout(index, documents, blobs, docker, writer).await;
+        let created = wanted.iter().flat_map(|selection| &selection.images).filter_map(|id| self.creation_time(id));
+        let written = self.write_layout(index, documents, blobs, docker, created.max().unwrap_or(0), writer).await;
         drop(kept);
         written
+    }
+
+    /// Returns when an image was created, in seconds since 1970.
+    fn creation_time(&self, id: &ImageId) -> Option<i64> {
+        let created: jiff::Timestamp = self.config(id).ok()?.created.as_ref()?.parse().ok()?;
+        Some(created.as_second().max(0))
     }
 
     /// Writes an index with everything that it refers to as an OCI layout that gives it these names.
@@ -189,7 +196,7 @@ impl ImageStore {
             manifests,
             annotations: BTreeMap::new(),
         };
-        self.write_layout(index, documents, blobs, None, writer).await
+        self.write_layout(index, documents, blobs, None, 0, writer).await
     }
 
     /// Writes a layout; with Docker's own list, `docker load` can read it too.
@@ -199,13 +206,14 @@ impl ImageStore {
         documents: BTreeMap<Digest, Vec<u8>>,
         blobs: BTreeMap<Digest, u64>,
         docker: Option<Vec<SaveManifestEntry>>,
+        file_time: i64,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {
         let store = self.inner.blobs.clone();
         let bridge = SyncIoBridge::new(writer);
         blocking(move || {
-            let mut out =
-                LayoutWriter { tar: TarWriter::new(BufWriter::with_capacity(WRITE_BUFFER_BYTES, bridge)), store };
+            let tar = TarWriter::new(BufWriter::with_capacity(WRITE_BUFFER_BYTES, bridge));
+            let mut out = LayoutWriter { tar, store, mtime: TarTimestamp { secs: file_time, nanos: 0 } };
             out.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
             // Apptainer does not create missing directories when it unpacks an archive.
             let algorithms: BTreeSet<_> =
@@ -328,18 +336,19 @@ fn write_error(source: std::io::Error) -> Error {
 struct LayoutWriter<W: Write> {
     tar: TarWriter<W>,
     store: BlobStore,
+    /// The time of all files. It comes from the images, so that the same images give the same archive.
+    mtime: TarTimestamp,
 }
 
 impl<W: Write> LayoutWriter<W> {
     fn entry(&mut self, name: &str, size: u64, data: &mut dyn Read) -> Result<(), Error> {
-        let entry = TarEntry { size, ..TarEntry::new(name, TarEntryKind::File, 0o644) };
+        let entry = TarEntry { size, mtime: self.mtime, ..TarEntry::new(name, TarEntryKind::File, 0o644) };
         self.tar.append(&entry, data).map_err(write_error)
     }
 
     fn directory(&mut self, name: &str) -> Result<(), Error> {
-        self.tar
-            .append(&TarEntry::new(name, TarEntryKind::Directory, 0o755), &mut std::io::empty())
-            .map_err(write_error)
+        let entry = TarEntry { mtime: self.mtime, ..TarEntry::new(name, TarEntryKind::Directory, 0o755) };
+        self.tar.append(&entry, &mut std::io::empty()).map_err(write_error)
     }
 
     fn file(&mut self, name: &str, mut bytes: &[u8]) -> Result<(), Error> {

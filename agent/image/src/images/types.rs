@@ -248,7 +248,7 @@ pub struct CommitOptions {
     pub changes: Vec<String>,
     /// The container's configuration, which the image adopts.
     pub config: Option<ContainerConfig>,
-    /// Absolute paths of files that do not become part of the image as long as they are empty.
+    /// Absolute paths of files that do not become part of the image as long as they are empty or symbolic links.
     pub left_out: Vec<String>,
     /// The container's image. Without it, any image with the same layers is taken for the parent.
     pub base: Option<ImageId>,

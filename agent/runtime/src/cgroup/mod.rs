@@ -74,6 +74,12 @@ pub(crate) fn check(resources: &LinuxResources, v2: bool) -> Result<(), CgroupEr
     Ok(())
 }
 
+/// Returns whether the machine has only the unified hierarchy.
+#[must_use]
+pub fn is_v2_only() -> bool {
+    CgroupLayout::get().is_ok_and(|layout| layout.pure_v2().is_some())
+}
+
 /// Returns the controllers that are delegated to an ordinary user, or `None` for root, who can use all of them.
 #[must_use]
 pub fn delegated_controllers() -> Option<String> {

@@ -113,9 +113,7 @@ impl ListLayout<'_> {
         let known = self.headings.iter().map(|(field, heading)| ((*field).to_owned(), Value::from(*heading)));
         let mut heading: IndexMap<String, Value> = known.collect();
         let label = Value::Method(Rc::new(|args: &[Value]| match args {
-            [Value::Str(key)] => {
-                Ok(key.rsplit('.').next().unwrap_or(key).replace(['-', '_'], " ").to_uppercase().into())
-            }
+            [Value::Str(key)] => Ok(key.rsplit('.').next().unwrap_or(key).replace(['-', '_'], " ").into()),
             _ => Err("Label expects a label name".to_owned()),
         }));
         heading.insert("Label".to_owned(), label);

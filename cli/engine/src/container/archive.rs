@@ -6,14 +6,14 @@ use std::{
     collections::{HashMap, hash_map::Entry},
     ffi::OsString,
     io::{self, Read, Write},
-    os::unix::fs::{FileTypeExt, MetadataExt},
+    os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt},
     path::{Component, Path, PathBuf},
 };
 
 use bytes::{Buf, Bytes};
 use fs_err::os::unix::fs::OpenOptionsExt;
 use hoist_cli_base::failure::Failure;
-use rustix::fs::{CWD, FileType, Mode};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 use tokio::sync::mpsc;
 
 /// The files to pack.
@@ -218,7 +218,7 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
     archive.set_preserve_ownerships(owners);
     let mut bytes = 0;
     let mut placed: Option<(PathBuf, PathBuf)> = None;
-    let mut late = Vec::new();
+    let mut directories = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry?;
         let name = entry.path()?.into_owned();
@@ -245,41 +245,60 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
             placed = Some((root, target));
         }
         let Some((root, target)) = &placed else { continue };
-        let rest: PathBuf = name.components().filter(|part| !matches!(part, Component::CurDir)).skip(1).collect();
-        // Joining an empty path would add a slash.
-        let relative = if rest.as_os_str().is_empty() { target.clone() } else { target.join(rest) };
-        if relative.components().any(|part| !matches!(part, Component::Normal(_))) {
-            return Err(Failure::new(format!("unsafe path in the archive: {}", name.display())));
-        }
+        let relative = rename_top(&name, target)?;
         let place = root.join(&relative);
-        guard(root, &relative)?;
         if entry.header().entry_type().is_dir() {
-            fs_err::create_dir_all(&place)?;
-            // Set modes last, because a directory without write permission could not be filled.
-            late.push((place, entry.header().mode().unwrap_or(0o755), entry.header().mtime().unwrap_or(0)));
+            create_directories(root, &relative)?;
+            directories.push((place, entry.header().clone()));
             continue;
         }
+        create_directories(root, parent_of(&relative))?;
         if entry.header().entry_type().is_hard_link() {
             let link = entry.link_name()?.map(std::borrow::Cow::into_owned).unwrap_or_default();
-            let rest: PathBuf = link.components().filter(|part| !matches!(part, Component::CurDir)).skip(1).collect();
-            let original = if rest.as_os_str().is_empty() { target.clone() } else { target.join(rest) };
-            guard(root, &original)?;
+            let original = rename_top(&link, target)?;
+            create_directories(root, parent_of(&original))?;
             let _ = fs_err::remove_file(&place);
             fs_err::hard_link(root.join(original), &place)?;
             continue;
         }
         if let Some(kind) = special(entry.header().entry_type()) {
             make_node(&place, kind, entry.header())?;
+            restore_attributes(&place, entry.header(), owners)?;
             continue;
         }
         entry.set_preserve_mtime(true);
         entry.unpack(&place)?;
     }
-    use std::os::unix::fs::PermissionsExt;
-    for (directory, mode, _) in late.into_iter().rev() {
-        fs_err::set_permissions(&directory, std::fs::Permissions::from_mode(mode & 0o7777))?;
+    // Last, because filling a directory changes its time and needs write permission.
+    for (directory, header) in directories.iter().rev() {
+        restore_attributes(directory, header, owners)?;
     }
     Ok(bytes)
+}
+
+/// Replaces the first component of an entry's name, which is `.` or `/` in an archive of a directory's contents.
+fn rename_top(name: &Path, top: &Path) -> Result<PathBuf, Failure> {
+    let renamed: PathBuf = top.components().chain(name.components().skip(1)).collect();
+    if renamed.components().any(|part| !matches!(part, Component::Normal(_))) {
+        return Err(Failure::new(format!("unsafe path in the archive: {}", name.display())));
+    }
+    Ok(renamed)
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new(""))
+}
+
+/// Sets the mode, the time and optionally the owner of a directory or a special file.
+fn restore_attributes(path: &Path, header: &tar::Header, owners: bool) -> io::Result<()> {
+    if owners {
+        let id = |id: u64| u32::try_from(id).map_err(io::Error::other);
+        fs_err::os::unix::fs::chown(path, Some(id(header.uid()?)?), Some(id(header.gid()?)?))?;
+    }
+    fs_err::set_permissions(path, PermissionsExt::from_mode(header.mode().unwrap_or(0o755) & 0o7777))?;
+    let time = Timespec { tv_sec: header.mtime().unwrap_or(0).cast_signed(), tv_nsec: 0 };
+    let times = Timestamps { last_access: time, last_modification: time };
+    Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::empty())?)
 }
 
 /// Returns the type of a special file.
@@ -305,17 +324,17 @@ fn make_node(place: &Path, kind: FileType, header: &tar::Header) -> Result<(), F
         .map_err(|error| Failure::new(format!("cannot create the special file {}: {error}", place.display())))
 }
 
-/// Creates the parent directories, and refuses symbolic links among them, which could point outside.
-fn guard(root: &Path, relative: &Path) -> Result<(), Failure> {
+/// Creates a directory and its parents, and refuses symbolic links among them, which could point outside.
+fn create_directories(root: &Path, relative: &Path) -> Result<(), Failure> {
     let mut path = root.to_owned();
-    let Some(parents) = relative.parent() else { return Ok(()) };
-    for part in parents.components() {
+    for part in relative.components() {
         path.push(part);
         match fs_err::symlink_metadata(&path) {
             Ok(meta) if meta.is_symlink() => {
                 return Err(Failure::new(format!("refusing to write through the symbolic link {}", path.display())));
             }
-            Ok(_) => {}
+            Ok(meta) if meta.is_dir() => {}
+            Ok(_) => return Err(Failure::new(format!("cannot replace the file {} with a directory", path.display()))),
             Err(err) if err.kind() == io::ErrorKind::NotFound => {
                 fs_err::create_dir(&path)?;
             }
@@ -378,6 +397,22 @@ mod tests {
         let through = archive(&[("link", None), ("link/out", Some("x"))]);
         assert!(unpack(&through[..], &inside, false, false).is_err());
         assert!(!dir.path().join("out").exists());
+        let mode = || fs_err::metadata(dir.path()).unwrap().mode();
+        let before = mode();
+        assert!(unpack(&archive(&[("./", None), ("./link/", None)])[..], &inside, true, false).is_err());
+        assert_eq!(mode(), before);
+    }
+
+    #[test]
+    fn contents_of_a_directory_keep_their_paths() {
+        for top in ["./", "/", "etc/"] {
+            let dir = tempfile::tempdir().unwrap();
+            let names = ["a", "d/", "d/a"].map(|name| format!("{top}{name}"));
+            let tree = archive(&[(top, None), (&names[0], Some("1")), (&names[1], None), (&names[2], Some("2"))]);
+            unpack(&tree[..], dir.path(), true, false).unwrap();
+            let read = |name| fs_err::read_to_string(dir.path().join(name)).unwrap();
+            assert_eq!([read("a"), read("d/a")], ["1", "2"], "{top}");
+        }
     }
 
     #[test]

@@ -96,7 +96,7 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: CopyEnd
         }
     };
     // A path that ends in `/.` selects only the contents of the directory.
-    let contents = from.ends_with("/.") || from == ".";
+    let contents = matches!(from.trim_end_matches('/').rsplit('/').next(), Some("."));
     let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(8);
     let owners = args.archive;
     let unpacking = tokio::task::spawn_blocking({

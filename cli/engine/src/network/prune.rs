@@ -12,8 +12,7 @@ pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     if !args.force && !confirm(cx, "This will remove all networks that no container uses.")? {
         return Ok(Exit::OK);
     }
-    let text = prune(cx, &args.filters).await?;
-    cx.printer.text(text.trim_end().to_owned() + if text.is_empty() { "" } else { "\n" })?;
+    cx.printer.text(prune(cx, &args.filters).await?)?;
     Ok(Exit::OK)
 }
 
