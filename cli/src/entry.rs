@@ -49,11 +49,10 @@ pub fn main(args: impl Iterator<Item = OsString>, daemon: DaemonEntryPoints) -> 
     let command = command.or_else(|| (program == OsStr::new("docker-compose")).then(|| "compose".into()));
     // Help texts always use the name `hoist`, even if the binary has another name.
     let args: Vec<OsString> = std::iter::once("hoist".into()).chain(command).chain(args).collect();
+    let printer = if program == OsStr::new("docker") { printer.named_docker() } else { printer };
     let outcome = match &args[1..] {
         // Installers read Docker's version from this line.
-        [flag] if program == OsStr::new("docker") && (flag == "-v" || flag == "--version") => {
-            print_docker_version(printer)
-        }
+        [flag] if printer.is_docker() && (flag == "-v" || flag == "--version") => print_docker_version(printer),
         _ => run(args, daemon, printer),
     };
     match outcome {

@@ -339,3 +339,20 @@ fn sharing_of_a_cache_mount_can_be_a_variable() {
     run(&host, "build c");
     assert!(host.hoist(&["build", "--build-arg", "MODE=own", "c"]).fails(1).contains("sharing=own: expected shared"));
 }
+
+#[test]
+fn under_the_name_docker_results_of_pull_and_push_are_on_standard_output() {
+    let mut host = host();
+    let name = format!("{}/app:1", host.registry());
+    let link = host.path().join("docker");
+    std::os::unix::fs::symlink(HOIST, &link).unwrap();
+    let docker = |args: &[&str]| host.other(link.to_str().unwrap(), args).ok();
+    docker(&["tag", "busybox", &name]);
+    let pushed = docker(&["push", &name]);
+    let digest = pushed.strip_prefix("1: digest: ").and_then(|rest| rest.split(' ').next()).expect(&pushed);
+    assert_eq!(docker(&["pull", &name]), format!("Digest: {digest}\nStatus: Image is up to date for {name}\n{name}\n"));
+    for command in ["pull", "push"] {
+        assert_eq!(docker(&[command, "-q", &name]), format!("{name}\n"));
+    }
+    assert_eq!(docker(&["run", "--rm", "--pull", "always", &name, "echo", "only"]), "only\n");
+}

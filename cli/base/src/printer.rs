@@ -22,6 +22,7 @@ pub struct Printer {
     /// Whether each message is a line of JSON.
     json: bool,
     shows_warnings: bool,
+    is_docker: bool,
 }
 
 impl Printer {
@@ -42,6 +43,7 @@ impl Printer {
             err_is_terminal,
             json: false,
             shows_warnings: true,
+            is_docker: false,
         }
     }
 
@@ -53,6 +55,16 @@ impl Printer {
     /// Returns a printer whose messages are lines of JSON, in the forms of Compose's `--progress json`.
     pub fn with_json(self) -> Self {
         Self { json: true, colour: false, ..self }
+    }
+
+    /// Returns the printer of a binary that was called under the name `docker`.
+    pub fn named_docker(self) -> Self {
+        Self { is_docker: true, ..self }
+    }
+
+    /// Returns whether the caller expects standard output to be Docker's, where Hoist's own differs.
+    pub fn is_docker(&self) -> bool {
+        self.is_docker
     }
 
     /// Returns a printer that leaves out warnings.

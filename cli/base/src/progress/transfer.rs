@@ -9,12 +9,13 @@ use crate::{client::JsonLines, failure::Failure, printer::Printer};
 #[derive(Debug)]
 pub struct TransferProgress {
     board: ProgressBoard,
-    closing: Vec<String>,
+    /// The lines with the digest, and with whether an image has changed.
+    results: Vec<String>,
 }
 
 impl TransferProgress {
     pub fn new(printer: Printer, mode: Mode, title: &str) -> Self {
-        Self { board: ProgressBoard::new(printer, mode, title), closing: Vec::new() }
+        Self { board: ProgressBoard::new(printer, mode, title), results: Vec::new() }
     }
 
     /// Shows a message.
@@ -40,7 +41,7 @@ impl TransferProgress {
                 self.board.set(&id, &id, &status, step, bar.filter(|bar| *bar != (0, 0)));
             }
             Some(id) => self.board.say(&format!("{id}: {status}")),
-            None if status.starts_with("Digest: ") || status.starts_with("Status: ") => self.closing.push(status),
+            None if is_result(&status) => self.results.push(status),
             None => self.board.say(&status),
         }
         Ok(())
@@ -49,31 +50,41 @@ impl TransferProgress {
     /// Ends the display after a complete transfer.
     pub fn finish(&mut self) {
         self.board.finish();
-        for line in std::mem::take(&mut self.closing) {
+        for line in std::mem::take(&mut self.results) {
             self.board.say(&line);
         }
     }
 
-    /// Shows a whole stream. Machine-readable messages are passed to `aux`.
-    pub async fn show(&mut self, mut lines: JsonLines, mut aux: impl FnMut(serde_json::Value)) -> Result<(), Failure> {
+    /// Shows a whole stream.
+    pub async fn show(&mut self, lines: JsonLines) -> Result<(), Failure> {
+        self.follow(lines).await?;
+        self.finish();
+        Ok(())
+    }
+
+    /// Shows a whole stream, and prints its results on standard output, where scripts for Docker search for them.
+    pub async fn show_with_results_as_data(&mut self, lines: JsonLines, printer: Printer) -> Result<(), Failure> {
+        self.follow(lines).await?;
+        self.board.finish();
+        self.results.drain(..).try_for_each(|line| printer.line(line))
+    }
+
+    async fn follow(&mut self, mut lines: JsonLines) -> Result<(), Failure> {
         let mut ticks = tokio::time::interval(std::time::Duration::from_millis(100));
         loop {
             tokio::select! {
                 message = lines.next::<ProgressMessage>() => match message? {
-                    Some(mut message) => {
-                        if let Some(value) = message.aux.take() {
-                            aux(value);
-                        }
-                        self.message(message)?;
-                    }
-                    None => break,
+                    Some(message) => self.message(message)?,
+                    None => return Ok(()),
                 },
                 _ = ticks.tick() => self.board.tick(),
             }
         }
-        self.finish();
-        Ok(())
     }
+}
+
+fn is_result(status: &str) -> bool {
+    status.starts_with("Digest: ") || status.starts_with("Status: ") || status.contains(": digest: ")
 }
 
 fn step(status: &str) -> ProgressStatus {

@@ -176,7 +176,7 @@ async fn upload(context: &Context, path: &Path, image: &str) -> Result<(), Failu
     }
     let request = context.client.post("/images/create").query("fromSrc", "-").query("repo", image);
     let lines = request.stream(reader_body(io::Cursor::new(archive)), "application/x-tar").lines().await?;
-    TransferProgress::new(context.printer, Mode::Quiet, "Sending").show(lines, |_| {}).await
+    TransferProgress::new(context.printer, Mode::Quiet, "Sending").show(lines).await
 }
 
 #[cfg(test)]

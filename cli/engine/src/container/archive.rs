@@ -211,6 +211,8 @@ impl Read for ChannelReader {
 /// Unpacks an archive with a single top-level entry. Returns the number of bytes.
 pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Result<u64, Failure> {
     let text = to.as_os_str().to_string_lossy().into_owned();
+    // Like cp, write through a link that the user has named.
+    let to = &fs_err::canonicalize(to).unwrap_or_else(|_| to.to_owned());
     let is_dir = fs_err::metadata(to).is_ok_and(|meta| meta.is_dir());
     let exists = is_dir || fs_err::symlink_metadata(to).is_ok();
     let mut archive = tar::Archive::new(reader);
@@ -382,6 +384,9 @@ mod tests {
         let file = archive(&[("passwd", Some("x"))]);
         unpack(&file[..], &at("renamed"), false, false).unwrap();
         assert_eq!(fs_err::read_to_string(at("renamed")).unwrap(), "x");
+        std::os::unix::fs::symlink("new/a", at("link")).unwrap();
+        unpack(&file[..], &at("link"), false, false).unwrap();
+        assert!(at("link").is_symlink() && fs_err::read_to_string(at("new/a")).unwrap() == "x");
         assert!(unpack(&file[..], &at("nowhere/"), false, false).is_err());
         assert!(unpack(&tree[..], &at("renamed"), false, false).is_err());
     }

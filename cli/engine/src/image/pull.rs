@@ -2,7 +2,9 @@
 
 use hoist_args::image::PullArgs;
 use hoist_cli_base::{
-    CommandResult, Context, Exit, credentials,
+    CommandResult, Context, Exit,
+    client::JsonLines,
+    credentials,
     failure::Failure,
     progress::{Mode, TransferProgress},
     spec::SpecError,
@@ -20,17 +22,27 @@ pub async fn run(cx: &Context, args: PullArgs) -> CommandResult {
         return Err(SpecError::value("all-tags", &args.image, "the name must not have a tag").into_late_failure());
     }
 
-    let mode = if args.quiet { Mode::Quiet } else { args.progress };
     if !args.all_tags && tag.is_empty() && !args.quiet {
         cx.printer.say("Using default tag: latest");
     }
     if !args.nodes.is_empty() {
         distribute(cx, &args).await?;
-    } else if let Err(failure) = get(cx, &args.image, args.platform.as_deref(), mode, args.all_tags).await {
+    } else if let Err(failure) = pull_here(cx, &args).await {
         return Err(hints::images(cx, failure, &args.image).await);
     }
     cx.printer.line(qualified_name(&args.image, args.all_tags))?;
     Ok(Exit::OK)
+}
+
+async fn pull_here(cx: &Context, args: &PullArgs) -> Result<(), Failure> {
+    let lines = request(cx, &args.image, args.platform.as_deref(), args.all_tags).await?;
+    let mut progress =
+        TransferProgress::new(cx.printer, if args.quiet { Mode::Quiet } else { args.progress }, "Pulling");
+    if cx.printer.is_docker() && !args.quiet {
+        progress.show_with_results_as_data(lines, cx.printer).await
+    } else {
+        progress.show(lines).await
+    }
 }
 
 /// Makes nodes of the cluster pull an image, and reports each that has finished.
@@ -57,10 +69,11 @@ async fn distribute(cx: &Context, args: &PullArgs) -> Result<(), Failure> {
 /// Pulls an image and shows the progress.
 #[hoist_toolbox::boxed(local)]
 pub async fn fetch(cx: &Context, image: &str, platform: Option<&str>, mode: Mode) -> Result<(), Failure> {
-    get(cx, image, platform, mode, false).await
+    let lines = request(cx, image, platform, false).await?;
+    TransferProgress::new(cx.printer, mode, "Pulling").show(lines).await
 }
 
-async fn get(cx: &Context, image: &str, platform: Option<&str>, mode: Mode, all: bool) -> Result<(), Failure> {
+async fn request(cx: &Context, image: &str, platform: Option<&str>, all: bool) -> Result<JsonLines, Failure> {
     let (repository, tag) = name::split(image);
     let tag = if tag.is_empty() && !all { "latest" } else { tag };
     let lines = cx
@@ -72,7 +85,7 @@ async fn get(cx: &Context, image: &str, platform: Option<&str>, mode: Mode, all:
         .header_opt("x-registry-auth", credentials::header_for(cx, image)?)
         .lines()
         .await?;
-    TransferProgress::new(cx.printer, mode, "Pulling").show(lines, |_| {}).await
+    Ok(lines)
 }
 
 /// Returns the full name, such as `docker.io/library/busybox:latest`.

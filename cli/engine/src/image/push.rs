@@ -26,7 +26,12 @@ pub async fn run(cx: &Context, args: PushArgs) -> CommandResult {
     }
     let lines = request.query_opt("platform", args.platform.as_deref().map(platform_json).transpose()?).lines().await?;
     let mode = if args.quiet { Mode::Quiet } else { args.progress };
-    TransferProgress::new(cx.printer, mode, "Pushing").show(lines, |_| {}).await?;
-    cx.printer.line(if tag.is_empty() { repository.to_owned() } else { format!("{repository}:{tag}") })?;
+    let mut progress = TransferProgress::new(cx.printer, mode, "Pushing");
+    if cx.printer.is_docker() && !args.quiet {
+        progress.show_with_results_as_data(lines, cx.printer).await?;
+    } else {
+        progress.show(lines).await?;
+        cx.printer.line(if tag.is_empty() { repository.to_owned() } else { format!("{repository}:{tag}") })?;
+    }
     Ok(Exit::OK)
 }
