@@ -356,3 +356,19 @@ fn under_the_name_docker_results_of_pull_and_push_are_on_standard_output() {
     }
     assert_eq!(docker(&["run", "--rm", "--pull", "always", &name, "echo", "only"]), "only\n");
 }
+
+#[test]
+fn copy_of_hard_links_over_each_other_keeps_each_files_content() {
+    let host = host();
+    host.write(
+        "c/Dockerfile",
+        "FROM busybox AS made
+RUN mkdir /a /b /c && echo one >/a/f && ln /a/f /c/f && ln /a/f /c/g && echo two >/b/f
+FROM busybox
+COPY --from=made /a/f /c/f /twice/
+COPY --from=made /a/f /b/f /c/g /replaced/
+",
+    );
+    run(&host, "build -t built c");
+    assert_eq!(run(&host, "run --rm built cat /twice/f /replaced/f /replaced/g"), "one\ntwo\none");
+}

@@ -59,6 +59,8 @@ pub(crate) struct DestinationWriter<'a> {
     times: Vec<(PathBuf, Timestamps)>,
     /// The first path written for each file that has several hard links.
     links: HashMap<(u64, u64), PathBuf>,
+    /// The reverse of `links`.
+    linked: HashMap<PathBuf, (u64, u64)>,
     left: Vec<DeferredFile>,
 }
 
@@ -198,6 +200,7 @@ impl<'a> DestinationWriter<'a> {
             open: Vec::new(),
             times: Vec::new(),
             links: HashMap::new(),
+            linked: HashMap::new(),
             left: Vec::new(),
         };
         let contents = selection.items.first().filter(|item| item.target.as_os_str().is_empty());
@@ -295,6 +298,9 @@ impl<'a> DestinationWriter<'a> {
         let parent = self.dir(target.parent().unwrap_or(Path::new("")))?;
         // A file that is copied over another one replaces it.
         self.left.retain(|left| left.target != target);
+        if let Some(replaced) = self.linked.remove(target) {
+            self.links.remove(&replaced);
+        }
         let place = Path::new("/").join(&self.base).join(target);
         let fail = |error: Errno| BuildError::io("write", &place, error);
         match item.kind {
@@ -399,6 +405,7 @@ impl<'a> DestinationWriter<'a> {
         }
         if item.stat.st_nlink > 1 {
             self.links.insert(identity, target.to_owned());
+            self.linked.insert(target.to_owned(), identity);
         }
         Ok(())
     }
