@@ -236,3 +236,15 @@ fn log_level_selects_the_clients_diagnostics() {
     assert_eq!(host.hoist(&["--log-level", "ERROR", "compose", "config"]).stderr, "");
     assert!(host.hoist(&["-D", "ps"]).stderr.contains("DEBUG: GET /containers/json"));
 }
+
+#[test]
+fn old_clients_get_placeholders_only_for_images_without_any_name() {
+    let host = TestHost::new();
+    host.busybox();
+    let listed = json(&host, "GET", "/v1.41/images/json", "").1;
+    assert!(listed[0]["RepoTags"][0] == "busybox:latest" && listed[0]["RepoDigests"][0].is_null(), "{listed}");
+    host.hoist(&["create", "busybox"]).ok();
+    host.hoist(&["rmi", "-f", "busybox"]).ok();
+    let listed = json(&host, "GET", "/v1.41/images/json", "").1;
+    assert!(listed[0]["RepoTags"][0] == "<none>:<none>" && listed[0]["RepoDigests"][0] == "<none>@<none>", "{listed}");
+}

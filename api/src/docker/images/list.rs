@@ -89,10 +89,8 @@ pub fn manifests(variants: &[PlatformVariant], users: &[ContainerUse]) -> Vec<dt
 pub fn line(image: &ImageSummary, version: ApiVersion) -> ImageListEntry {
     let size = i64::try_from(image.size).unwrap_or(i64::MAX);
     // Up to version 1.42, images without names were shown with `<none>` placeholders.
-    let none = |list: &[String], word: &str| match list {
-        [] if version < ApiVersion(1, 43) => vec![word.to_owned()],
-        list => list.to_vec(),
-    };
+    let has_placeholders = version < ApiVersion(1, 43) && image.repo_tags.is_empty() && image.repo_digests.is_empty();
+    let none = |list: &[String], word: &str| if has_placeholders { vec![word.to_owned()] } else { list.to_vec() };
     ImageListEntry {
         containers: -1,
         created: image.created.map_or(0, |created| created.as_second()),
