@@ -221,7 +221,7 @@ fn content_identity(node: &Node) -> String {
 /// Returns the path without its options.
 fn tmpfs_identity(node: &Node) -> String {
     let text = node.text().unwrap_or_default();
-    text.split(':').next().unwrap_or_default().to_owned()
+    path_key(text.split(':').next().unwrap_or_default())
 }
 
 fn port_identity(node: &Node) -> String {
@@ -239,7 +239,13 @@ fn port_identity(node: &Node) -> String {
 }
 
 fn target_identity(node: &Node) -> String {
-    field(node, "target").or_else(|| field(node, "source")).unwrap_or_else(|| content_identity(node))
+    let path = field(node, "target").or_else(|| field(node, "source"));
+    path.map_or_else(|| content_identity(node), |path| path_key(&path))
+}
+
+/// Returns the same text for all spellings of a path, such as `/data` and `/data/`.
+fn path_key(path: &str) -> String {
+    super::paths::clean(path.as_ref()).to_string_lossy().into_owned()
 }
 
 fn secret_identity(node: &Node) -> String {

@@ -34,13 +34,16 @@ pub(super) fn project_name(
                 self.0.environment.get(name).cloned()
             }
         }
-        return match template::expand(&text, &mut NameVariables(found)) {
-            Ok(name) => valid(&name, Some(mark), report),
+        match template::expand(&text, &mut NameVariables(found)) {
+            Ok(name) if name.is_empty() => {}
+            // Unlike a name from the command line, Compose corrects this one.
+            Ok(name) if !normalize(&name).is_empty() => return Some(normalize(&name)),
+            Ok(name) => return valid(&name, Some(mark), report),
             Err(error) => {
                 report.error(mark, format!("name: {error}"));
-                None
+                return None;
             }
-        };
+        }
     }
     let directory = found.working_dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let name = normalize(&directory);

@@ -502,7 +502,7 @@ networks: {a: {name: shared}, b: {name: shared}}",
 }
 
 #[test]
-fn watch_creates_and_removes_empty_directories() {
+fn watch_creates_and_removes_empty_directories_and_ends_on_sigterm() {
     let host = project(
         "services: {app: {IDLE, develop: {watch: [{action: sync, path: src, target: /app, initial_sync: true}]}}}",
     );
@@ -515,7 +515,28 @@ fn watch_creates_and_removes_empty_directories() {
     let created = shows("empty/\nmain\n");
     std::fs::remove_dir(&empty).unwrap();
     let removed = shows("main\n");
+    // The removal has run a command in the container, which must not have left signals caught.
+    host.other("kill", &[&watch.id().to_string()]).ok();
+    let ended = wait_until(|| watch.try_wait().unwrap().is_some());
     watch.kill().unwrap();
     watch.wait().unwrap();
-    assert_eq!((created, removed), (true, true));
+    assert_eq!((created, removed, ended), (true, true, true));
+}
+
+#[test]
+fn name_in_the_file_is_corrected_or_if_empty_ignored() {
+    let host = TestHost::new();
+    for (written, used) in [("MyApp", "myapp"), ("_my app.2", "myapp2"), ("'${UNSET:-}'", "folder")] {
+        host.write("folder/compose.yaml", &format!("name: {written}\nservices: {{web: {{image: busybox}}}}"));
+        let shown = host.hoist(&["compose", "-f", "folder/compose.yaml", "config"]).ok();
+        assert_eq!(shown.lines().next(), Some(format!("name: {used}").as_str()));
+    }
+}
+
+#[test]
+fn override_replaces_a_mount_whose_path_is_spelled_differently() {
+    let host = project("services: {web: {IDLE, volumes: ['./one:/data/'], tmpfs: ['/run/:size=1m']}}");
+    host.write("compose.override.yaml", "services: {web: {volumes: ['./two:/data'], tmpfs: [/run]}}");
+    host.write("two/file", "second");
+    assert_eq!(host.hoist(&["compose", "run", "--rm", "-T", "web", "cat", "/data/file"]).ok(), "second");
 }

@@ -230,7 +230,7 @@ async fn exec(context: &Context, to: &Container, hook: &Hook, command: Vec<Strin
         None => name.clone(),
     };
     let said = command.join(" ");
-    let exit = container::exec::run(
+    let exit = container::exec::run_without_signals(
         context,
         ExecArgs {
             detach: false,

@@ -14,9 +14,19 @@ use crate::container::{
     run::{exit_from_event, open},
 };
 
-/// Runs a command in a running container.
-#[hoist_toolbox::boxed(local)]
+/// Runs a command in a running container, and passes signals on to it.
 pub async fn run(cx: &Context, args: ExecArgs) -> CommandResult {
+    let passes_signals = !args.detach;
+    execute(cx, args, passes_signals).await
+}
+
+/// Like [`run`], for a program that continues afterwards: a signal that was caught once would never end it again.
+pub async fn run_without_signals(cx: &Context, args: ExecArgs) -> CommandResult {
+    execute(cx, args, false).await
+}
+
+#[hoist_toolbox::boxed(local)]
+async fn execute(cx: &Context, args: ExecArgs, signals: bool) -> CommandResult {
     let container = args.words[0].clone();
     if args.words.len() < 2 {
         return Err(Failure::new("the command to run is missing")
@@ -38,7 +48,7 @@ pub async fn run(cx: &Context, args: ExecArgs) -> CommandResult {
         Ok(stream) => stream,
         Err(failure) => return Err(hints::containers(cx, failure, &container).await),
     };
-    let session = TerminalSession { wire: SessionProtocol::Frames, tty, stdin, signals: !args.detach, detach_keys };
+    let session = TerminalSession { wire: SessionProtocol::Frames, tty, stdin, signals, detach_keys };
     let mut events = ExecEvents { detach: args.detach };
     match session.run(cx, stream, &mut events).await? {
         SessionEnd::Event(last) => match exit_from_event(&last) {

@@ -1,2 +1,2 @@
-name: My App
+name: "..."
 services: {}
