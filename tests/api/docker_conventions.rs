@@ -241,10 +241,13 @@ fn log_level_selects_the_clients_diagnostics() {
 fn old_clients_get_placeholders_only_for_images_without_any_name() {
     let host = TestHost::new();
     host.busybox();
-    let listed = json(&host, "GET", "/v1.41/images/json", "").1;
-    assert!(listed[0]["RepoTags"][0] == "busybox:latest" && listed[0]["RepoDigests"][0].is_null(), "{listed}");
-    host.hoist(&["create", "busybox"]).ok();
-    host.hoist(&["rmi", "-f", "busybox"]).ok();
-    let listed = json(&host, "GET", "/v1.41/images/json", "").1;
-    assert!(listed[0]["RepoTags"][0] == "<none>:<none>" && listed[0]["RepoDigests"][0] == "<none>@<none>", "{listed}");
+    let id = host.hoist(&["inspect", "-f", "{{.Id}}", "busybox"]).ok();
+    let names = || {
+        let listed = json(&host, "GET", "/v1.41/images/json", "").1;
+        let image = listed.as_array().unwrap().iter().find(|image| image["Id"] == id.trim()).unwrap();
+        format!("{} {}", image["RepoTags"], image["RepoDigests"])
+    };
+    assert_eq!(names(), r#"["busybox:latest"] []"#);
+    host.hoist(&["tag", "hoist/hello", "busybox"]).ok();
+    assert_eq!(names(), r#"["<none>:<none>"] ["<none>@<none>"]"#);
 }
