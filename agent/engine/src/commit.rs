@@ -6,8 +6,7 @@ use hoist_image::{CommitOptions, ContainerConfig, Image};
 use hoist_proto::spec::{ContainerSpec, MountKind};
 
 use crate::inner::EngineInner;
-use crate::lifecycle::STANDARD_FILES;
-use crate::model::{ContainerStatus, EffectiveConfig};
+use crate::model::{ContainerStatus, EffectiveConfig, STANDARD_FILES};
 use crate::{EngineError, Result};
 
 impl EngineInner {

@@ -10,6 +10,13 @@ use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Re
 pub use hoist_runtime::launch::TerminalSize;
 use serde::{Deserialize, Serialize};
 
+/// The empty file by which programs such as systemd detect that they run in a container.
+pub(crate) const MARKER_FILE: &str = "/.dockerenv";
+/// The table of mounts that `df`, package managers and others read.
+pub(crate) const MOUNT_TABLE_FILE: &str = "/etc/mtab";
+/// Files that the engine adds. They count neither as a container's changes, nor as part of an image that is made from it.
+pub(crate) const STANDARD_FILES: [&str; 2] = [MARKER_FILE, MOUNT_TABLE_FILE];
+
 /// The result of [`Engine::create`](crate::Engine::create).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedContainer {

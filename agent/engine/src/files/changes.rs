@@ -2,7 +2,7 @@
 
 use hoist_image::{ChangeKind, FileChange};
 
-use crate::lifecycle::STANDARD_FILES;
+use crate::model::STANDARD_FILES;
 
 /// Mount points that exist in every container. If the image lacks them, they are created empty; Docker counts them as
 /// part of the image.

@@ -22,5 +22,4 @@ mod stopped_files;
 mod update;
 
 pub(crate) use recover::recover;
-pub(crate) use standard_files::STANDARD_FILES;
 pub(crate) use stopped_files::FileAccess;

@@ -7,14 +7,8 @@ use std::path::Path;
 use hoist_proto::id::ContainerId;
 
 use crate::inner::EngineInner;
+use crate::model::{MARKER_FILE, MOUNT_TABLE_FILE};
 use crate::rootfs::LayerUnion;
-
-/// The file by which programs detect that they run in a container.
-const MARKER: &str = "/.dockerenv";
-/// The table of mounts that `df`, package managers and others read.
-const MOUNT_TABLE: &str = "/etc/mtab";
-/// These files count neither as a container's changes, nor as part of an image that is made from it.
-pub(crate) const STANDARD_FILES: [&str; 2] = [MARKER, MOUNT_TABLE];
 
 impl EngineInner {
     /// Adds those that its image lacks to a new container's own files. The container also runs without them.
@@ -30,15 +24,15 @@ impl EngineInner {
 }
 
 fn create_marker(image: &LayerUnion, upper: &Path) -> io::Result<()> {
-    if image.is_file(MARKER) {
+    if image.is_file(MARKER_FILE) {
         return Ok(());
     }
-    let file = fs_err::OpenOptions::new().write(true).create_new(true).open(upper.join(&MARKER[1..]))?;
+    let file = fs_err::OpenOptions::new().write(true).create_new(true).open(upper.join(&MARKER_FILE[1..]))?;
     file.set_permissions(PermissionsExt::from_mode(0o755))
 }
 
 fn link_mount_table(image: &LayerUnion, upper: &Path) -> io::Result<()> {
-    if image.has_link(MOUNT_TABLE) || image.canonicalize(MOUNT_TABLE).is_some() || !image.is_dir("/etc") {
+    if image.has_link(MOUNT_TABLE_FILE) || image.canonicalize(MOUNT_TABLE_FILE).is_some() || !image.is_dir("/etc") {
         return Ok(());
     }
     let Some(original) = image.sources("/etc").into_iter().next() else { return Ok(()) };
@@ -47,5 +41,5 @@ fn link_mount_table(image: &LayerUnion, upper: &Path) -> io::Result<()> {
     fs_err::create_dir(&etc)?;
     fs_err::os::unix::fs::chown(&etc, Some(original.uid()), Some(original.gid()))?;
     fs_err::set_permissions(&etc, original.permissions())?;
-    fs_err::os::unix::fs::symlink("/proc/mounts", upper.join(&MOUNT_TABLE[1..]))
+    fs_err::os::unix::fs::symlink("/proc/mounts", upper.join(&MOUNT_TABLE_FILE[1..]))
 }

@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(render(Some("{{.Name}}: {{.Label \"a.b-c\"}}"), false), "web: d\ndb: d\n");
         assert_eq!(
             render(Some("table {{.Name}}\\t{{.Label \"a.b-c\"}}"), false),
-            "NAMES     B C\nweb       d\ndb        d\n"
+            "NAMES     b c\nweb       d\ndb        d\n"
         );
         assert!(SAMPLE_LAYOUT.render(Some("{{.Nam}}"), false, None, rows()).unwrap_err().hints[0].contains("Name"));
     }

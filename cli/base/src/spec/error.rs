@@ -14,8 +14,8 @@ pub enum SpecError {
     #[error("--{flag}: {reason}")]
     File { flag: &'static str, reason: String },
     /// The flag is valid, but names an object that the daemon does not have.
-    #[error("{kind} not found: {name}; \"hoist {kind} ls\" lists those that exist")]
-    NotFound { kind: &'static str, name: String },
+    #[error("--{flag}: {kind} not found: {name}; \"hoist {kind} ls\" lists those that exist")]
+    NotFound { flag: &'static str, kind: &'static str, name: String },
 }
 
 impl SpecError {

@@ -18,14 +18,14 @@ impl SecretAndConfigIds {
     pub fn secret(&self, flag: &'static str, text: &str) -> Result<SecretReference, SpecError> {
         let (name, file) = parse::file(flag, text)?;
         let found = find(&self.secrets, &name);
-        let (name, id) = found.ok_or(SpecError::NotFound { kind: "secret", name })?;
+        let (name, id) = found.ok_or(SpecError::NotFound { flag, kind: "secret", name })?;
         Ok(SecretReference { file: Some(file), secret_id: id.clone(), secret_name: name.clone() })
     }
 
     pub fn config(&self, flag: &'static str, text: &str) -> Result<ConfigReference, SpecError> {
         let (name, file) = parse::file(flag, text)?;
         let found = find(&self.configs, &name);
-        let (name, id) = found.ok_or(SpecError::NotFound { kind: "config", name })?;
+        let (name, id) = found.ok_or(SpecError::NotFound { flag, kind: "config", name })?;
         Ok(ConfigReference { file: Some(file), runtime: None, config_id: id.clone(), config_name: name.clone() })
     }
 }
