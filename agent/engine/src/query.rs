@@ -155,7 +155,7 @@ impl EngineInner {
         };
         let pids = blocking(list).await?;
         let record = handle.record();
-        // Hoist's init has no room for the command in its own command line.
+        // An init that could not execute its program has no room for the command in its command line.
         let init = record.has_init().then(|| {
             let command = [&record.effective.entrypoint[..], &record.effective.command].concat();
             (pid, format!("init -- {}", command.join(" ")))

@@ -39,15 +39,18 @@ fn read_only_mount() -> io::Result<OwnedFd> {
 }
 
 fn sealed_copy() -> io::Result<OwnedFd> {
+    let own = rustix::fs::openat(CWD, SELF_EXE_PATH, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+    sealed_program(c"hoist", std::fs::File::from(own))
+}
+
+/// Copies a program into a file in memory that cannot be changed.
+pub(crate) fn sealed_program(name: &std::ffi::CStr, mut program: impl io::Read) -> io::Result<OwnedFd> {
     // Systems that forbid executable memory files by default require this flag.
     const MFD_EXEC: MemfdFlags = MemfdFlags::from_bits_retain(0x10);
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-    let copy =
-        rustix::fs::memfd_create(c"hoist", flags | MFD_EXEC).or_else(|_| rustix::fs::memfd_create(c"hoist", flags))?;
-    let mut own =
-        std::fs::File::from(rustix::fs::openat(CWD, SELF_EXE_PATH, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?);
+    let copy = rustix::fs::memfd_create(name, flags | MFD_EXEC).or_else(|_| rustix::fs::memfd_create(name, flags))?;
     let mut copy = std::fs::File::from(copy);
-    io::copy(&mut own, &mut copy)?;
+    io::copy(&mut program, &mut copy)?;
     rustix::fs::fcntl_add_seals(&copy, SealFlags::WRITE | SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
     Ok(copy.into())
 }

@@ -51,7 +51,7 @@ pub(crate) struct ContainerChildContext<'a> {
     pub wire: LaunchChannel,
     /// Namespaces that could not be joined before the fork.
     pub join: Vec<(u64, OwnedFd)>,
-    pub init: Option<init::ProcessTitle>,
+    pub init: Option<init::Init>,
     pub enter: RootSwitchMethod,
     /// A listening socket: the process waits until a client connects to start the container.
     pub hold: Option<OwnedFd>,
@@ -65,6 +65,7 @@ pub(crate) fn run(mut child: ContainerChildContext<'_>) -> ! {
     let first_free = 3 + i32::try_from(child.pass_fds.len()).unwrap_or(0);
     let moved = sys::dup_above(child.wire.as_fd(), first_free).and_then(|wire| {
         let hold = child.hold.as_ref().map(|hold| sys::dup_above(hold, first_free)).transpose()?;
+        child.init.as_mut().map_or(Ok(()), |init| init.move_above(first_free))?;
         Ok((LaunchChannel::from(wire), hold))
     });
     let Ok((wire, hold)) = moved else { sys::exit_now(125) };
@@ -403,17 +404,8 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         apply::check_executable(process)?;
         wait_for_start(child)?;
     }
-    let mut reaper = None;
-    if let Some(title) = &child.init {
-        reaper = init::fork_reaper(title).step("start the command beside the container's first process")?;
-    }
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
-    }
-    if let Some(command) = reaper {
-        lsm::enter_after(process, || apply::set_identity(process, set_groups))?;
-        sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
-        init::reap(command);
     }
     // Without no_new_privs only a privileged process can load a filter. With it the filter is loaded last, and need not
     // allow what only the runtime does, unless hooks run programs of the image before that.
@@ -430,11 +422,13 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         let state = state(child, ContainerState::Created);
         hooks::run("startContainer", hooks, &state, Some(&env)).map_err(|error| StepError::hook(error.to_string()))?;
     }
-    if child.init.is_none() {
-        sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
-    }
+    sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
     if loads_filter_last {
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
+    }
+    // Last, because the command can trace its init, and would escape any restriction that init lacks.
+    if let Some(init) = &child.init {
+        init.start(&process.args, &env).step("start the command under the init process")?;
     }
     Err(apply::execute(process, &env))
 }
@@ -456,6 +450,7 @@ fn wait_for_start(child: &mut ContainerChildContext<'_>) -> Result<(), StepError
         return Ok(());
     };
     sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
+    sys::exit_on_termination().step("handle signals")?;
     child.wire.send_to_parent(&ChildMessage::Created).step("report that the container is created")?;
     let connection = loop {
         match rustix::net::accept_with(&listener, rustix::net::SocketFlags::CLOEXEC) {

@@ -10,7 +10,7 @@ use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::{CWD, Mode, OFlags};
 
 use super::child::{self, ContainerChildContext, namespace_name};
-use super::init::ProcessTitle;
+use super::init::Init;
 use super::plan::{
     CLONE_NEWCGROUP, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWTIME, CLONE_NEWUSER, ContainerPlan, NamespacePlan,
 };
@@ -135,11 +135,7 @@ pub(crate) fn start_plan(
         in_cgroup: false,
         wire: child_wire,
         join: std::mem::take(&mut borrowed.later),
-        init: if launch.init {
-            Some(ProcessTitle::of_current_process().step("read this process's memory layout")?)
-        } else {
-            None
-        },
+        init: launch.init.then(|| Init::new(label)).transpose().step("prepare the init process")?,
         enter: if own_mounts { extra.enter } else { RootSwitchMethod::Chroot },
         hold: extra.hold,
         keyring: extra.keyring,

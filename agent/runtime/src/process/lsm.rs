@@ -46,20 +46,6 @@ pub(crate) fn label_keys(plan: Option<&ProcessPlan>, proc: &mut Procfs) {
     }
 }
 
-/// Drops privileges, and then switches to the SELinux label immediately. Used for the init process, which never calls
-/// `execve`.
-pub(crate) fn enter_after(plan: &ProcessPlan, lower: impl FnOnce() -> Result<(), StepError>) -> Result<(), StepError> {
-    let open = |label| Some((label, Procfs::new().open("self/attr/current", rustix::fs::OFlags::WRONLY).ok()?));
-    let current = plan.selinux.as_deref().and_then(open);
-    lower()?;
-    if let Some((label, file)) = current {
-        // Not every policy allows a change without `execve`. The command has its label anyway, and then cannot reach
-        // this process.
-        let _ = rustix::io::write(file, str::as_bytes(label));
-    }
-    Ok(())
-}
-
 fn write(proc: &mut Procfs, file: &str, text: &str) -> io::Result<()> {
     match proc.write(file, text.as_bytes()) {
         // The files of an untraceable process belong to the host's root, which this process is not if it is in a user

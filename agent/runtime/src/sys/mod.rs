@@ -13,7 +13,7 @@ pub(crate) use mount::{
     MOUNT_ATTR_NOSUID, MOUNT_ATTR_NOSYMFOLLOW, MOUNT_ATTR_RDONLY, MOUNT_ATTR_STRICTATIME, MountAttr, attach,
     clone_tree, mount_setattr, set_propagation,
 };
-pub(crate) use signals::{reset_signals, signal_fd};
+pub(crate) use signals::{exit_on_termination, reset_signals, signal_fd};
 
 /// Converts the return value of a raw system call to a result.
 fn check(result: libc::c_long) -> io::Result<libc::c_long> {

@@ -5,6 +5,20 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 use super::check;
 
+/// Makes this process exit on SIGTERM, SIGINT and SIGHUP until it executes a program. The first process of a PID
+/// namespace would not receive them without a handler.
+pub(crate) fn exit_on_termination() -> io::Result<()> {
+    use nix::sys::signal::{SigHandler, Signal, signal};
+    extern "C" fn exit(signal: libc::c_int) {
+        super::exit_now(128 + signal)
+    }
+    for number in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
+        // SAFETY: the handler only calls `_exit`, which is async-signal-safe.
+        unsafe { signal(number, SigHandler::Handler(exit)) }?;
+    }
+    Ok(())
+}
+
 /// Resets every signal to its default action and unblocks all of them. Otherwise the command would inherit the
 /// launching process's ignored and blocked signals.
 pub(crate) fn reset_signals() {

@@ -171,8 +171,8 @@ fn rootfs_with_many_layers_mounts() {
 
 #[test]
 fn init_reaps_forwards_signals_and_exits_with_command() {
-    let script = "trap 'echo term; exit 42' TERM; (sleep 0.05 & ) ; readlink /proc/1/exe; readlink /proc/1/fd/0; \
-                  tr -d '\\0' < /proc/1/cmdline; cat /proc/1/environ; echo; echo $$; echo ready; while true; do sleep 0.05; done";
+    let script = "trap 'echo term; exit 42' TERM; (sleep 0.05 & ) ; readlink /proc/1/exe >/proc/1/fd/1; ls /proc/1/fd; \
+                  cat /proc/1/comm; tr '\\0' '\\n' < /proc/1/cmdline | head -2; cmp /proc/1/environ /proc/$$/environ 2>&1; echo $$; echo ready; while true; do sleep 0.05; done";
     let layers = LayeredBundle::new(script);
     let code = alone(|| {
         let (launched, mut pipes) = layers.launch(&layers.spec(), |launch| launch.init = true).unwrap();
@@ -183,9 +183,8 @@ fn init_reaps_forwards_signals_and_exits_with_command() {
             seen.push(byte[0]);
         }
         let seen = String::from_utf8(seen).unwrap();
-        // Even the container's root must not see which program this is, nor what it has open. The command is the second
-        // process.
-        assert_eq!(seen, "initcat: can't open '/proc/1/environ': Permission denied\n\n2\nready\n");
+        // Init has only the command's streams and variables, and nothing of the launcher.
+        assert_eq!(seen, "/memfd:init (deleted)\n0\n1\n2\ninit\ninit\n--\n2\nready\n");
         rustix::process::kill_process(
             rustix::process::Pid::from_raw(launched.pid).unwrap(),
             rustix::process::Signal::TERM,
@@ -209,6 +208,39 @@ fn command_killed_under_init_exits_with_128_plus_signal() {
         wait(launched.pid)
     });
     assert_eq!(code, 137);
+}
+
+#[test]
+fn init_is_confined_as_the_command_is() {
+    let mut layers = LayeredBundle::new("grep -hE '^(Uid|Gid|Cap|NoNewPrivs|Seccomp)' /proc/1/status /proc/$$/status");
+    let arch = hoist_runtime::seccomp::native_arch().unwrap();
+    layers.bundle.spec["linux"]["seccomp"] =
+        serde_json::to_value(hoist_runtime::seccomp::docker_default(&[], arch)).unwrap();
+    for (no_new_privileges, uid) in [(false, 0), (true, 1000)] {
+        layers.bundle.spec["process"]["noNewPrivileges"] = json!(no_new_privileges);
+        layers.bundle.spec["process"]["user"]["uid"] = json!(uid);
+        let code = alone(|| {
+            let (launched, mut pipes) = layers.launch(&layers.spec(), |launch| launch.init = true).unwrap();
+            let text = pipes.text();
+            let (init, command) = text.split_at(text.len() / 2);
+            assert!(init == command && init.contains("Seccomp:\t2"), "{text}");
+            wait(launched.pid)
+        });
+        assert_eq!(code, 0);
+    }
+}
+
+#[test]
+fn init_that_may_not_execute_its_program_hides_the_launcher() {
+    let mut layers = LayeredBundle::new("tr -d '\\0' </proc/1/cmdline; readlink /proc/1/exe || exit 7");
+    layers.bundle.spec["linux"]["seccomp"] =
+        json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["execveat"], "action": "SCMP_ACT_ERRNO"}]});
+    let code = alone(|| {
+        let (launched, mut pipes) = layers.launch(&layers.spec(), |launch| launch.init = true).unwrap();
+        assert_eq!(pipes.text(), "init");
+        wait(launched.pid)
+    });
+    assert_eq!(code, 7);
 }
 
 #[test]

@@ -1,0 +1,125 @@
+//! An optional init process for the container, which needs nothing from the image.
+//!
+//! Init is confined exactly as the command is, and executes a small program from a file in memory. It then holds nothing
+//! of the host, so the container may look into it: cron jobs write to `/proc/1/fd/1` and read `/proc/1/environ`.
+
+mod reaper;
+
+use std::ffi::CString;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::unix::net::UnixStream;
+
+use nix::sys::signal::SigSet;
+use nix::unistd::ForkResult;
+
+use crate::{guard, sys};
+
+const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/init"));
+
+const _: () = assert!(
+    reaper::SIGCHLD == libc::SIGCHLD
+        && matches!(reaper::TERMINAL_SIGNALS, [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU])
+);
+
+/// What the container's process needs to become init, prepared before it is forked.
+#[derive(Debug)]
+pub(crate) struct Init {
+    /// `None` if the machine does not allow such a file.
+    program: Option<OwnedFd>,
+    title: ProcessTitle,
+}
+
+impl Init {
+    /// Prepares an init for a container whose files have this SELinux label.
+    pub(crate) fn new(file_label: Option<&str>) -> io::Result<Self> {
+        // Each container gets a copy, because it can change the mode of the file through `/proc/1/exe`.
+        let copy = || -> io::Result<OwnedFd> {
+            let file = guard::sealed_program(reaper::NAME, PROGRAM)?;
+            if let Some(label) = file_label {
+                rustix::fs::fsetxattr(&file, "security.selinux", label.as_bytes(), rustix::fs::XattrFlags::empty())?;
+            }
+            Ok(file)
+        };
+        Ok(Self { program: copy().ok(), title: ProcessTitle::of_current_process()? })
+    }
+
+    /// Moves the program's descriptor to `first` or above.
+    pub(crate) fn move_above(&mut self, first: RawFd) -> io::Result<()> {
+        let first = first.max(reaper::SOCKET_FD + 1);
+        self.program = self.program.as_ref().map(|program| sys::dup_above(program, first)).transpose()?;
+        Ok(())
+    }
+
+    /// Turns this process into init, and returns in a child, which is to execute the command.
+    pub(crate) fn start(&self, args: &[CString], env: &[CString]) -> io::Result<()> {
+        // Without a pid namespace, orphans would go to another reaper.
+        sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0)?;
+        let (init_end, mut command_end) = UnixStream::pair()?;
+        SigSet::all().thread_block()?;
+        // SAFETY: the container's process has a single thread.
+        if let ForkResult::Parent { child } = unsafe { nix::unistd::fork() }? {
+            command_end.write_all(&child.as_raw().to_ne_bytes())?;
+            drop(command_end);
+            sys::dup_to(init_end.as_raw_fd(), reaper::SOCKET_FD)?;
+            self.execute(args, env);
+        }
+        drop(init_end);
+        sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0)?;
+        // The command gets its own process group, in the foreground if there is a terminal. A signal from the terminal
+        // then reaches it once, and is not forwarded a second time. SIGTTOU must still be blocked for this.
+        rustix::process::setpgid(None, None)?;
+        let _ = rustix::termios::tcsetpgrp(rustix::stdio::stdin(), rustix::process::getpid());
+        command_end.read_to_end(&mut Vec::new())?;
+        Ok(SigSet::all().thread_unblock()?)
+    }
+
+    fn execute(&self, args: &[CString], env: &[CString]) -> ! {
+        let first_unused = (reaper::SOCKET_FD + 1).cast_unsigned();
+        if let Some(program) = &self.program
+            && sys::cloexec_from(first_unused).is_ok()
+        {
+            let args = [&[reaper::NAME.to_owned(), c"--".to_owned()], args].concat();
+            sys::fexecve(program.as_fd(), &args, env);
+        }
+        // A security policy forbids the program. This process does its work, and stays untraceable, because it has the
+        // launcher's memory.
+        self.title.overwrite();
+        sys::close_from(first_unused);
+        reaper::run()
+    }
+}
+
+/// The memory region that holds the command line of this process and of its forks.
+#[derive(Debug, Clone, Copy)]
+struct ProcessTitle {
+    start: usize,
+    end: usize,
+}
+
+impl ProcessTitle {
+    /// Finds the command line of this process.
+    fn of_current_process() -> io::Result<Self> {
+        let stat = std::fs::read_to_string("/proc/self/stat")?;
+        // The name in parentheses may contain anything; fields 48 and 49 of proc(5) come after it.
+        let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
+        let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok());
+        match (field(48), field(49)) {
+            (Some(start), Some(end)) if start != 0 && start < end => Ok(Self { start, end }),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat lacks the address of the arguments")),
+        }
+    }
+
+    /// Replaces the command line with a plain name, so that the container does not see the launcher's arguments.
+    fn overwrite(self) {
+        let name = reaper::NAME.to_bytes_with_nul();
+        let length = self.end - self.start;
+        // SAFETY: the kernel has put the arguments there, on the stack, when this program was executed. The stack is
+        // always writable, and nothing in this process reads the arguments again.
+        unsafe {
+            let place = std::ptr::with_exposed_provenance_mut::<u8>(self.start);
+            std::ptr::write_bytes(place, 0, length);
+            std::ptr::copy_nonoverlapping(name.as_ptr(), place, name.len().min(length));
+        }
+    }
+}
