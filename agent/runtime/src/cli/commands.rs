@@ -25,6 +25,7 @@ pub(super) fn run(cli: &OciCli, runtime: &OciContainerRuntime) -> OciCommandResu
     match &cli.command {
         OciCommand::Create(create) => {
             let record = runtime.create(&create.id, create_options(create, false)?).map_err(failed)?;
+            warn_of_ambient_capabilities(cli, runtime, &record);
             debug(cli, || made(&record, "is waiting to be started"));
             Ok(0)
         }
@@ -70,6 +71,18 @@ pub(super) fn run(cli: &OciCli, runtime: &OciContainerRuntime) -> OciCommandResu
     }
 }
 
+/// The specification asks for a warning instead of an error if a capability cannot be granted.
+fn warn_of_ambient_capabilities(cli: &OciCli, runtime: &OciContainerRuntime, record: &OciContainerRecord) {
+    let Ok(spec) = runtime.spec(record) else { return };
+    let Some(sets) = spec.process().as_ref().and_then(|process| process.capabilities().as_ref()) else { return };
+    for capability in sets.ambient().iter().flatten() {
+        if ![sets.permitted(), sets.inheritable()].iter().all(|set| set.iter().any(|set| set.contains(capability))) {
+            let why = "it must also be permitted and inheritable";
+            report(cli, "warning", &format!("can't raise ambient capability CAP_{capability}: {why}"));
+        }
+    }
+}
+
 /// Returns the debug message for a container that was created.
 fn made(record: &OciContainerRecord, state: &str) -> String {
     let (id, pid, bundle) = (&record.id, record.pid, record.bundle.display());
@@ -103,6 +116,7 @@ fn run_container(cli: &OciCli, runtime: &OciContainerRuntime, run: &OciRunArgs) 
         Some(ForwardedSignals::take().map_err(io_error("take signals")).map_err(failed)?)
     };
     let (record, launched) = runtime.run(id, options).map_err(failed)?;
+    warn_of_ambient_capabilities(cli, runtime, &record);
     debug(cli, || made(&record, "is running the command"));
     let Some(signals) = signals else { return Ok(0) };
     let code = wait_in_foreground(&launched, &signals)

@@ -263,3 +263,21 @@ fn descriptors_are_passed_on_request_only() {
         String::from_utf8_lossy(&output.stderr)
     );
 }
+
+#[test]
+fn created_container_stops_on_sigterm() {
+    let bundle = TestBundle::new("echo begun");
+    assert_eq!(bundle.create(&[]), 0);
+    assert_eq!(bundle.oci(&["kill", "{}"]).code, 0);
+    bundle.wait_until("the end", || bundle.state()["status"] == "stopped");
+    assert_eq!(bundle.file("out"), "");
+}
+
+#[test]
+fn ambient_capability_that_cannot_be_granted_is_reported() {
+    let mut bundle = TestBundle::new("true");
+    bundle.spec["process"]["capabilities"] = json!({"permitted": ["CAP_KILL", "CAP_CHOWN"], "inheritable": ["CAP_KILL"], "ambient": ["CAP_KILL", "CAP_CHOWN"]});
+    assert_eq!(bundle.create(&[]), 0);
+    let warnings = bundle.file("err");
+    assert!(warnings.contains("capability CAP_CHOWN:") && !warnings.contains("CAP_KILL"), "{warnings}");
+}
