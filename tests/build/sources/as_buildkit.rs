@@ -83,3 +83,24 @@ fn builder_list_has_a_driver_and_nodes() {
     let builder: Value = serde_json::from_str(&listed).unwrap();
     assert!(builder["Driver"] == "docker" && builder["Nodes"][0]["Platforms"].is_array(), "{builder}");
 }
+
+#[test]
+fn stage_whose_patterns_match_nothing_can_be_copied_and_exported() {
+    let host = with_dockerfile(
+        "FROM scratch AS reports\nCOPY *.xml /\nFROM busybox\nCOPY --from=reports / /reports\nCMD ls -A /reports\n",
+    );
+    assert_eq!(build_and_run(&host), "");
+    build(&host, &["--target", "reports", "--output", "out", "context"]).ok();
+    assert_eq!(host.other("ls", &["-A", "out"]).ok(), "");
+    build(&host, &["--target", "reports", "--output", "type=tar,dest=out.tar", "context"]).ok();
+    assert_eq!(host.other("tar", &["-tf", "out.tar"]).ok(), "");
+}
+
+#[test]
+fn part_before_the_pivot_of_parents_may_be_a_pattern() {
+    let host = with_dockerfile("FROM busybox\nCOPY --parents app*/./lib/**/x /out/\nCMD find /out -type f | sort\n");
+    for name in ["app1/lib/a/x", "app2/lib/b/x"] {
+        host.write(&format!("context/{name}"), name);
+    }
+    assert_eq!(build_and_run(&host), "/out/lib/a/x\n/out/lib/b/x\n");
+}

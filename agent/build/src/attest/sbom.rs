@@ -31,13 +31,8 @@ pub(super) async fn make<W: BuildBackend>(
     solve: &Arc<GraphSolver<W>>,
     tree: &LayeredTree,
 ) -> Result<Attestation, BuildError> {
-    let dirs = solve.dirs(tree);
-    let (packages, distribution) = if dirs.is_empty() {
-        Default::default()
-    } else {
-        let root = ConfinedRoot::new(solve.shared.worker.mount(dirs, None).await?);
-        blocking(move || scan(&root)).await?
-    };
+    let root = solve.mount(tree).await?;
+    let (packages, distribution) = blocking(move || scan(&root)).await?;
     let created = format_rfc3339(solve.request.source_date_epoch.unwrap_or_else(now));
     let name = solve.request.first_name().cloned().unwrap_or_else(|| "image".into());
     Ok(Attestation {

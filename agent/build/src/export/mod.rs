@@ -188,7 +188,7 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
     async fn local(&self, path: &Path) -> Result<(), BuildError> {
         for (number, (solve, tree)) in self.built.iter().enumerate() {
             let (from, path): (ConfinedRoot, PathBuf) =
-                (root(solve, tree).await?, path.join(self.platform_subdir(number)));
+                (solve.mount(tree).await?, path.join(self.platform_subdir(number)));
             let cancel = solve.cancel.clone();
             blocking(move || {
                 fs_err::create_dir_all(&path).map_err(|error| BuildError::io("create", &path, error))?;
@@ -212,7 +212,7 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
     async fn tar(&self, path: &Path) -> Result<(), BuildError> {
         let worker = &self.first.shared.worker;
         if let [(solve, tree)] = self.built.as_slice() {
-            return worker.archive(root(solve, tree).await?.into_fd(), path.to_owned()).await;
+            return worker.archive(solve.mount(tree).await?.into_fd(), path.to_owned()).await;
         }
         let tmp = &self.first.shared.scratch;
         let all = tempfile::Builder::new()
@@ -313,15 +313,6 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
         });
         try_join_all(making).await
     }
-}
-
-/// Mounts a finished tree for reading.
-async fn root<W: BuildBackend>(solve: &GraphSolver<W>, tree: &LayeredTree) -> Result<ConfinedRoot, BuildError> {
-    let dirs = solve.dirs(tree);
-    if dirs.is_empty() {
-        return Err(BuildError::Request("the target has no files".into()));
-    }
-    Ok(ConfinedRoot::new(solve.shared.worker.mount(dirs, None).await?))
 }
 
 impl<W: BuildBackend> GraphSolver<W> {

@@ -1,7 +1,6 @@
 //! Runs `COPY`, `ADD` and `WORKDIR`.
 
 use std::collections::HashMap;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -105,30 +104,32 @@ impl<W: BuildBackend> GraphSolver<W> {
                 let source = self.contexts.get(name.as_deref())?;
                 Ok((source.open()?, source.ignore.clone(), true))
             }
-            FileOrigin::Tree(None) => {
-                // An empty stage is the usual default for an optional context.
-                let empty = self.shared.scratch.join("empty");
-                let fail = |error| BuildError::io("open", &empty, error);
-                fs_err::create_dir_all(&empty).map_err(fail)?;
-                Ok((ConfinedRoot::at(&empty).map_err(fail)?, None, false))
-            }
+            FileOrigin::Tree(None) => Ok((self.empty_root()?, None, false)),
             FileOrigin::Tree(Some(id)) => {
                 let tree = self.trees[*id].get();
                 let tree = tree.ok_or_else(|| {
                     BuildError::Engine("the files of a stage were requested before it was built".into())
                 })?;
-                Ok((ConfinedRoot::new(self.mount(tree).await?), None, false))
+                Ok((self.mount(tree).await?, None, false))
             }
         }
     }
 
     /// Mounts a tree for reading.
-    async fn mount(&self, tree: &LayeredTree) -> Result<OwnedFd, BuildError> {
+    pub(crate) async fn mount(&self, tree: &LayeredTree) -> Result<ConfinedRoot, BuildError> {
         let dirs = self.dirs(tree);
         if dirs.is_empty() {
-            return Err(BuildError::NotFound("the stage has no files".into()));
+            return self.empty_root();
         }
-        self.shared.worker.mount(dirs, None).await
+        Ok(ConfinedRoot::new(self.shared.worker.mount(dirs, None).await?))
+    }
+
+    /// Opens the root of a stage without files: `scratch`, or one whose patterns have matched nothing.
+    fn empty_root(&self) -> Result<ConfinedRoot, BuildError> {
+        let empty = self.shared.scratch.join("empty");
+        let fail = |error| BuildError::io("open", &empty, error);
+        fs_err::create_dir_all(&empty).map_err(fail)?;
+        ConfinedRoot::at(&empty).map_err(fail)
     }
 
     /// Returns the digest of a part of a context, as a mount shows it.

@@ -115,6 +115,8 @@ pub(crate) fn select(root: &ConfinedRoot, wish: &SelectOptions<'_>) -> Result<Fi
         let (pivot, pattern) = split_pivot(source, wish.parents);
         for path in expand(root, &pattern, wish)? {
             let so_far = found.items.len();
+            // The part before the pivot may be a pattern too.
+            let pivot: PathBuf = path.iter().take(pivot.iter().count()).collect();
             pick(root, &path, &pivot, wish, &mut found)?;
             if found.items.len() > so_far {
                 found.sources += 1;
