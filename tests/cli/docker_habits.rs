@@ -372,3 +372,38 @@ COPY --from=made /a/f /b/f /c/g /replaced/
     run(&host, "build -t built c");
     assert_eq!(run(&host, "run --rm built cat /twice/f /replaced/f /replaced/g"), "one\ntwo\none");
 }
+
+#[test]
+fn image_with_several_tags_is_removed_by_its_id_only_with_force() {
+    let host = host();
+    host.hoist(&["tag", "busybox", "busybox:kept"]).ok();
+    let id = host.hoist(&["inspect", "-f", "{{.Id}}", "busybox"]).ok();
+    assert!(host.hoist(&["rmi", id.trim()]).stderr.contains("must be forced"));
+    host.hoist(&["rmi", "busybox:latest"]).ok();
+    host.hoist(&["rmi", id.trim()]).ok();
+}
+
+#[test]
+fn cron_jobs_reach_the_log_and_the_variables_through_init() {
+    let host = host();
+    let job = "tr '\\0' '\\n' </proc/1/environ | grep ^A= >/proc/1/fd/1";
+    assert_eq!(host.hoist(&["run", "--rm", "--init", "-e", "A=b", "busybox", "sh", "-c", job]).ok(), "A=b\n");
+}
+
+#[test]
+fn attach_reports_the_exit_code_of_a_container_that_is_removed_when_it_exits() {
+    let host = host();
+    host.hoist(&["run", "-di", "--rm", "--name", "box", "busybox", "sh", "-c", "read line; exit 21"]).ok();
+    assert_eq!(host.other("sh", &["-c", &format!("echo | {HOIST} attach box")]).code, 21);
+}
+
+#[test]
+fn run_with_a_terminal_passes_sigterm_on() {
+    let host = host();
+    let script = format!(
+        "{HOIST} run -t --init --name box busybox sh -c 'echo ready; exec sleep 1000' >out &
+         for _ in $(seq 600); do grep -q ready out && break; sleep 0.1; done; kill $!; wait $!"
+    );
+    assert_eq!(host.other("sh", &["-c", &script]).code, 143);
+    assert_eq!(host.hoist(&["inspect", "-f", "{{.State.Status}}", "box"]).ok(), "exited\n");
+}

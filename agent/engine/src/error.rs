@@ -31,6 +31,9 @@ pub enum EngineError {
     /// The current state does not allow this operation.
     #[error("{0}")]
     Conflict(String),
+    /// The container has started, but a `post_start` hook has failed.
+    #[error("{0}")]
+    Hook(String),
     /// The request is invalid or not supported.
     #[error("{0}")]
     InvalidParameter(String),
@@ -105,7 +108,7 @@ impl EngineError {
             | Self::NoSuchPath { .. }
             | Self::NoSuchCheckpoint { .. } => K::NotFound,
             Self::Ambiguous(_) | Self::InvalidParameter(_) => K::InvalidParameter,
-            Self::Conflict(_) => K::Conflict,
+            Self::Conflict(_) | Self::Hook(_) => K::Conflict,
             Self::NotModified(_) => K::NotModified,
             // Docker returns 400 if the command cannot be run, and its clients check the text.
             Self::Start { exit_code: 126 | 127, .. } => K::InvalidParameter,

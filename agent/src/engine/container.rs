@@ -35,12 +35,13 @@ impl Containers for EngineMachine {
         match self.inner.engine.start(id).await {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotModified => Ok(()),
+            Err(EngineError::Hook(why)) => Err(ContainerStartError::Hook(why)),
             Err(EngineError::Start { message, exit_code }) => {
-                Err(ContainerStartError { why: message, exit_code: Some(exit_code), lacks_devices: false })
+                Err(ContainerStartError::NotStarted { why: message, exit_code: Some(exit_code), lacks_devices: false })
             }
             Err(error) => {
                 let lacks_devices = matches!(error, EngineError::Device(_));
-                Err(ContainerStartError { why: chain(&error), exit_code: None, lacks_devices })
+                Err(ContainerStartError::NotStarted { why: chain(&error), exit_code: None, lacks_devices })
             }
         }
     }

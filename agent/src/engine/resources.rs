@@ -92,7 +92,7 @@ impl NodeResources {
         let label = |key: &str| there.as_ref().and_then(|there| there.spec.labels.get(key).cloned());
         match (&there, record.external) {
             (Some(_), true) => return Ok(EnsureNetworkOutcome::There),
-            (None, true) => return Err(format!("network {name} is declared as external, but does not exist")),
+            (None, true) => return Err(format!("network {name} declared as external, but could not be found")),
             (Some(_), false) if label(PROJECT).as_ref() != record.project.as_ref() => {
                 return Err(format!(
                     "network {name} exists, but was not created for this project; declare it as external"
@@ -166,7 +166,7 @@ impl NodeResources {
             match volumes.inspect(name) {
                 Ok(_) => return Ok(()),
                 Err(hoist_volume::Error::NotFound(_)) if record.external => {
-                    return Err(format!("volume {name} is declared as external, but does not exist"));
+                    return Err(format!("external volume {name:?} not found"));
                 }
                 Err(hoist_volume::Error::NotFound(_)) => {}
                 Err(error) => return Err(format!("volume {name}: {}", chain(&error))),

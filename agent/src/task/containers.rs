@@ -100,11 +100,15 @@ impl From<String> for PrepareError {
 
 /// Why a container could not be started.
 #[derive(Debug)]
-pub struct ContainerStartError {
-    pub why: String,
-    pub exit_code: Option<i32>,
-    /// Whether the node could not provide the container's devices.
-    pub lacks_devices: bool,
+pub enum ContainerStartError {
+    NotStarted {
+        why: String,
+        exit_code: Option<i32>,
+        /// Whether the node could not provide the container's devices.
+        lacks_devices: bool,
+    },
+    /// The container has started, but a `post_start` hook has failed.
+    Hook(String),
 }
 
 /// A snapshot of a container's state.

@@ -220,7 +220,11 @@ impl TaskDriver {
         };
         match self.machine().start(&container.id).await {
             Ok(()) => self.look(task).await,
-            Err(ContainerStartError { why, exit_code, lacks_devices }) => {
+            Err(ContainerStartError::Hook(why)) => {
+                self.status.hook_error = Some(why.into());
+                self.look(task).await
+            }
+            Err(ContainerStartError::NotStarted { why, exit_code, lacks_devices }) => {
                 (self.status.exit_code, self.status.lacks_devices) = (exit_code, lacks_devices);
                 self.fail(TaskState::Rejected, "cannot be started", why);
                 NextStep::Again
@@ -289,7 +293,7 @@ impl TaskDriver {
             && seen.is_up
             && task.desired == TaskState::Running
         {
-            self.set(seen.status);
+            self.set(TaskStatus { hook_error: None, ..seen.status });
         }
         NextStep::Wait
     }

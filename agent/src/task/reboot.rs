@@ -2,6 +2,7 @@
 
 use hoist_proto::spec::{RestartCondition, RestartPolicy, Task, TaskState, TaskStatus};
 
+use super::ContainerStartError;
 use super::driver::{NextStep, TaskDriver};
 
 impl TaskDriver {
@@ -30,7 +31,11 @@ impl TaskDriver {
             (Err(None), _) | (Ok(()), None) => return NextStep::Again,
             (Ok(()), Some(container)) => match self.machine().start(&container.id).await {
                 Ok(()) => return NextStep::Again,
-                Err(not_started) => not_started.why,
+                Err(ContainerStartError::Hook(why)) => {
+                    self.set(TaskStatus { hook_error: Some(why.into()), ..self.status.clone() });
+                    return NextStep::Again;
+                }
+                Err(ContainerStartError::NotStarted { why, .. }) => why,
             },
         };
         if !self.worker.inner.withdrawals.has_session() {

@@ -73,6 +73,17 @@ fn undo_habits(shown: &dto::ServiceSpec, asked: &mut dto::ServiceSpec) {
     if asked.image.strip_suffix(":latest") == Some(shown.image.as_str()) {
         asked.image.clone_from(&shown.image);
     }
+    // Clients see a project's secrets and configs under their full names, and the spec has their keys in the file.
+    for secret in &mut asked.secrets {
+        if let Some(there) = shown.secrets.iter().find(|there| there.secret_id == secret.secret_id) {
+            secret.secret_name.clone_from(&there.secret_name);
+        }
+    }
+    for config in &mut asked.configs {
+        if let Some(there) = shown.configs.iter().find(|there| there.config_id == config.config_id) {
+            config.config_name.clone_from(&there.config_name);
+        }
+    }
     // New mounts come after the existing ones.
     let place = |target: &str| shown.mounts.iter().position(|there| there.target == target).unwrap_or(usize::MAX);
     asked.mounts.sort_by_key(|mount| place(&mount.target));
@@ -83,9 +94,15 @@ fn drop_same(shown: &mut Value, asked: &mut Value) {
     const COMPARED_SPEC_PATHS: [&[&str]; 3] = [&[], &["TaskTemplate"], &["TaskTemplate", "ContainerSpec"]];
     // Keep these, because the translation of other fields depends on them.
     const ALWAYS_KEPT_FIELDS: [&str; 4] = ["Name", "Mode", "TaskTemplate", "ContainerSpec"];
+    // These become one list, which would lose the entries of the one that is left out.
+    const FILE_FIELDS: [&str; 2] = ["Secrets", "Configs"];
     for path in COMPARED_SPEC_PATHS {
         let (Some(shown), Some(asked)) = (object(shown, path), object(asked, path)) else { return };
-        let same = |key: &String| !ALWAYS_KEPT_FIELDS.contains(&key.as_str()) && shown.get(key) == asked.get(key);
+        let is_equal = |key: &str| shown.get(key) == asked.get(key);
+        let same = |key: &str| match FILE_FIELDS.contains(&key) {
+            true => FILE_FIELDS.into_iter().all(is_equal),
+            false => !ALWAYS_KEPT_FIELDS.contains(&key) && is_equal(key),
+        };
         let same: Vec<String> = shown.keys().filter(|key| same(key)).cloned().collect();
         for key in same {
             shown.remove(&key);

@@ -133,8 +133,8 @@ impl Project {
     }
 
     /// Returns a stable SHA-256, in hexadecimal, of everything that determines a service's containers. As long as it
-    /// stays the same, no new containers are needed. It does not include how many there are, when they start, and how
-    /// the image is obtained.
+    /// stays the same, no new containers are needed. It does not include how many there are, when they start, how
+    /// the image is obtained, and the `x-` keys of other tools.
     pub fn config_hash(&self, service: &Service) -> String {
         let mut hashed = service.clone();
         hashed.build = None;
@@ -144,10 +144,16 @@ impl Project {
         hashed.depends_on.clear();
         hashed.profiles.clear();
         hashed.develop = None;
-        hashed
-            .extensions
-            .0
-            .retain(|key, _| ![hoist_keys::ROUTE, hoist_keys::SCALE, hoist_keys::UPDATE].contains(&key.as_str()));
+        let outside_containers = [hoist_keys::ROUTE, hoist_keys::SCALE, hoist_keys::UPDATE];
+        let extensions = std::iter::once(&mut hashed.extensions)
+            .chain(hashed.deploy.iter_mut().map(|deploy| &mut deploy.extensions))
+            .chain(hashed.healthcheck.iter_mut().map(|check| &mut check.extensions))
+            .chain(hashed.logging.iter_mut().map(|logging| &mut logging.extensions))
+            .chain(hashed.ports.iter_mut().map(|port| &mut port.extensions))
+            .chain(hashed.volumes.iter_mut().map(|mount| &mut mount.extensions));
+        for fields in extensions {
+            fields.0.retain(|key, _| key.starts_with("x-hoist-") && !outside_containers.contains(&key.as_str()));
+        }
         if let Some(deploy) = &mut hashed.deploy {
             deploy.replicas = None;
         }

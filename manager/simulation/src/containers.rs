@@ -226,7 +226,7 @@ impl task::Containers for AgentIncarnation {
         let mut inside = self.after(200).await;
         let is_mountable = inside.volume.named.is_some() && inside.volume.sealed_by.is_none();
         match inside.made.get_mut(id) {
-            Some(made) if data::mounts_volume(&made.task) && !is_mountable => Err(ContainerStartError {
+            Some(made) if data::mounts_volume(&made.task) && !is_mountable => Err(ContainerStartError::NotStarted {
                 why: "the volume cannot be mounted".into(),
                 exit_code: None,
                 lacks_devices: false,
@@ -237,7 +237,11 @@ impl task::Containers for AgentIncarnation {
                 }
                 Ok(())
             }
-            None => Err(ContainerStartError { why: "no such container".into(), exit_code: None, lacks_devices: false }),
+            None => Err(ContainerStartError::NotStarted {
+                why: "no such container".into(),
+                exit_code: None,
+                lacks_devices: false,
+            }),
         }
     }
 

@@ -357,6 +357,9 @@ pub struct TaskStatus {
     /// The task was rejected because its node could not provide its devices, not because of an error in the task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_devices: bool,
+    /// Why a `post_start` hook failed after the container's last start; the container keeps running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hook_error: Option<Box<str>>,
     /// What the container of a job has used, once it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Box<super::RunReport>>,

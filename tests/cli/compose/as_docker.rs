@@ -378,7 +378,7 @@ fn publish_filter_matches_the_port_of_the_host() {
 #[test]
 fn run_refuses_a_missing_external_volume() {
     let host = project("services: {db: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}");
-    assert!(host.hoist(&["compose", "run", "--rm", "db", "true"]).fails(1).contains("declared as external"));
+    assert!(host.hoist(&["compose", "run", "--rm", "db", "true"]).fails(1).contains("external volume \""));
     assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "");
 }
 
@@ -539,4 +539,43 @@ fn override_replaces_a_mount_whose_path_is_spelled_differently() {
     host.write("compose.override.yaml", "services: {web: {volumes: ['./two:/data'], tmpfs: [/run]}}");
     host.write("two/file", "second");
     assert_eq!(host.hoist(&["compose", "run", "--rm", "-T", "web", "cat", "/data/file"]).ok(), "second");
+}
+
+#[test]
+fn failed_post_start_hook_fails_up_once_and_leaves_the_container_running() {
+    let host = project("services: {web: {IDLE, post_start: [{command: [sh, -c, 'echo no table; exit 3']}]}}");
+    let first = host.hoist(&["compose", "up", "-d"]);
+    assert!(first.code != 0 && first.stderr.contains("exited with code 3: no table"), "{}", first.stderr);
+    assert_eq!(host.hoist(&["compose", "ps", "--format", "{{.State}}"]).ok(), "running\n");
+    host.hoist(&["compose", "up", "-d"]).ok();
+}
+
+#[test]
+fn hook_that_fails_after_a_restart_does_not_start_the_container_again() {
+    let host = project(
+        "services:
+  web:
+    image: busybox
+    restart: always
+    stop_grace_period: 0s
+    command: [sh, -c, 'until rm /crash 2>/dev/null; do sleep 0.05; done']
+    post_start: [{command: [sh, -c, 'echo >>/hooks; mkdir /once']}]",
+    );
+    host.hoist(&["compose", "up", "-d"]).ok();
+    host.hoist(&["exec", "-d", "p-web-1", "touch", "/crash"]).ok();
+    assert!(wait_until(|| host.hoist(&["exec", "p-web-1", "cat", "/hooks"]).stdout == "\n\n"));
+    // An update waits for the restart and its hook.
+    host.hoist(&["update", "--restart", "always", "p-web-1"]).ok();
+    assert_eq!(host.hoist(&["inspect", "-f", "{{.State.Status}} {{.RestartCount}}", "p-web-1"]).ok(), "running 1\n");
+}
+
+#[test]
+fn keys_of_other_tools_do_not_recreate_a_service() {
+    let file = |n| format!("services: {{web: {{IDLE, x-note: {n}, deploy: {{x-note: {n}}}, labels: {{x-note: a}}}}}}");
+    let host = project(&file(1));
+    host.hoist(&["compose", "up", "-d"]).ok();
+    write_project(&host, &file(2));
+    assert_eq!(steps(&host, &["compose", "up", "-d"], "Container p-web-1"), ["Running"]);
+    write_project(&host, &file(2).replace("x-note: a", "x-note: b"));
+    assert!(steps(&host, &["compose", "up", "-d"], "Container p-web-1").contains(&"Recreate".to_owned()));
 }

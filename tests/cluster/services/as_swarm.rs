@@ -26,7 +26,8 @@ fn stack_containers_have_the_names_and_labels_of_swarm() {
     assert_eq!(running(&host, "label=com.docker.stack.namespace=s").lines().count(), 2);
     assert_ne!(running(&host, "name=s-base-1"), "", "web refers to it by this name");
     deploy(&host, "services: {web: {IDLE, hostname: other}, base: {IDLE}}");
-    assert!(wait_until(|| host.hoist(&["ps", "-aq", "--filter", "name=s_web"]).ok().lines().count() == 1));
+    let history = || host.hoist(&["service", "ps", "--format", "{{.DesiredState}}", "s_web"]).ok();
+    assert!(wait_until(|| history() == "Running\nShutdown\n"), "{}", history());
     assert_ne!(running(&host, "name=s_web.1"), web);
     host.hoist(&["stack", "rm", "--detach=false", "s"]).ok();
     assert!(wait_until(|| host.hoist(&["ps", "-aq"]).ok().is_empty()));
@@ -140,4 +141,26 @@ fn missing_objects_give_the_exit_codes_and_output_of_docker() {
         let refused = host.hoist(&["service", "create", &format!("--{kind}=none"), "busybox"]).fails(1);
         assert!(refused.contains(&format!("{kind} not found: none")), "{refused}");
     }
+}
+
+#[test]
+fn secrets_and_configs_of_a_stack_have_their_listed_names() {
+    let host = cluster();
+    host.write("token", "t");
+    deploy(
+        &host,
+        "services: {web: {IDLE, secrets: [a, b], configs: [c]}}
+secrets: {a: {file: token}, b: {file: token}}
+configs: {c: {file: token}}",
+    );
+    let format = "{{with .Spec.TaskTemplate.ContainerSpec}}{{range .Secrets}}{{.SecretName}} {{end}}\
+                  {{range .Configs}}{{.ConfigName}}{{end}}{{end}}";
+    let names = || host.hoist(&["service", "inspect", "--format", format, "s_web"]).ok();
+    assert_eq!(names(), "s_a s_b s_c\n");
+    let before = running(&host, "name=s_web");
+    host.hoist(&["service", "update", "--label-add", "a=b", "s_web"]).ok();
+    assert_eq!(running(&host, "name=s_web"), before);
+    host.hoist(&["service", "update", "--secret-rm", "s_a", "s_web"]).ok();
+    assert_eq!(names(), "s_b s_c\n");
+    assert_eq!(host.hoist(&["exec", &running(&host, "name=s_web"), "ls", "/run/secrets"]).ok(), "b\n");
 }

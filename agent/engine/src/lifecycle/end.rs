@@ -8,11 +8,11 @@ use hoist_proto::spec::RestartPolicy;
 use hoist_runtime::supervisor::{ProcessExit, SupervisorReply, read_exit};
 
 use super::durability::LayerDurability;
-use crate::Result;
 use crate::container::{ContainerCell, ContainerHandle};
 use crate::inner::{EngineInner, actor};
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus};
+use crate::{EngineError, Result};
 
 /// The delay before the first restart; it doubles with each further restart.
 const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);
@@ -158,9 +158,14 @@ impl EngineInner {
             if care.is_cancelled() || handle.status() != ContainerStatus::Restarting {
                 return;
             }
-            if let Err(error) = Box::pin(engine.start_locked(&handle)).await {
-                tracing::warn!(container = %handle.id, error = %error.message(), "cannot restart a container");
-                engine.retry(&handle);
+            match Box::pin(engine.start_locked(&handle)).await {
+                Ok(()) => {}
+                // The container is running, and must not be started a second time.
+                Err(EngineError::Hook(error)) => tracing::warn!(container = %handle.id, error, "a hook failed"),
+                Err(error) => {
+                    tracing::warn!(container = %handle.id, error = %error.message(), "cannot restart a container");
+                    engine.retry(&handle);
+                }
             }
         });
     }

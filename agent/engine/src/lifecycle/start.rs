@@ -113,7 +113,8 @@ impl EngineInner {
                 self.publish(handle, "start", &[]);
                 self.spawn_exit_monitor(handle, started.channel);
                 if !restored {
-                    self.run_hooks(handle, &record.spec.post_start, "post_start").await?;
+                    let hooks = self.run_hooks(handle, &record.spec.post_start, "post_start").await;
+                    hooks.map_err(|error| EngineError::Hook(error.message()))?;
                 }
                 Ok(())
             }

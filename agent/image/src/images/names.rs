@@ -163,8 +163,7 @@ fn remove(state: &mut StoreRecords, text: &str, options: &ImageRemoveOptions) ->
             }
         }
         ImageMatch::Id(_) => {
-            let repositories: BTreeSet<&str> = record.names.iter().map(|n| repository_of(n)).collect();
-            if repositories.len() > 1 && !options.force {
+            if record.names.len() > 1 && !options.force {
                 return Err(Error::InUse(format!(
                     "unable to delete {} (must be forced) - image is referenced in multiple repositories",
                     id.short()

@@ -1,12 +1,13 @@
 //! `GET /services` and `GET /services/{id}`.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use axum::{
     Json,
     extract::{Path, State as With},
 };
-use hoist_proto::spec::{Service, ServiceMode, Task, TaskState, UpdateConfig};
+use hoist_manager::control::ControlApi;
+use hoist_proto::spec::{Config, Secret, Service, ServiceMode, Task, TaskState, UpdateConfig};
 
 use crate::{
     ApiState,
@@ -26,8 +27,10 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
     let with_status = params.flag("status");
     let mut found: Vec<_> = control.services();
     found.retain(|service| fits(service, &filters));
+    let names = file_names(&control, &found);
     let shown = found.iter().map(|service| {
         let mut shown = service_back::service(service);
+        name_files(&mut shown, &names);
         without_defaults(&mut shown);
         let tasks = control.tasks_of(&service.id);
         shown.service_status = with_status.then(|| status(service, &tasks));
@@ -45,11 +48,36 @@ pub async fn inspect(
     let control = swarm::manager(&state)?;
     let service = control.service(&id)?;
     let mut shown = service_back::service(&service);
+    name_files(&mut shown, &file_names(&control, std::slice::from_ref(&service)));
     if !params.flag("insertDefaults") {
         without_defaults(&mut shown);
     }
     shown.job_status = job_status(&service, &control.tasks_of(&service.id));
     Ok(Json(shown))
+}
+
+/// Returns the names of the secrets and configs by their ids, unless none of the services could need them.
+fn file_names(control: &ControlApi, services: &[Arc<Service>]) -> HashMap<String, String> {
+    if services.iter().all(|service| service.spec.compose.is_none()) {
+        return HashMap::new();
+    }
+    let secrets = control.files::<Secret>().into_iter().map(|file| (file.id.to_string(), file.name.clone()));
+    let configs = control.files::<Config>().into_iter().map(|file| (file.id.to_string(), file.name.clone()));
+    secrets.chain(configs).collect()
+}
+
+/// Replaces the keys that a project's file has for its secrets and configs by the names under which they are listed.
+fn name_files(shown: &mut dto::Service, names: &HashMap<String, String>) {
+    let specs = std::iter::once(&mut shown.spec).chain(&mut shown.previous_spec);
+    for container in specs.filter_map(|spec| spec.task_template.container_spec.as_mut()) {
+        let secrets = container.secrets.iter_mut().map(|file| (&file.secret_id, &mut file.secret_name));
+        let configs = container.configs.iter_mut().map(|file| (&file.config_id, &mut file.config_name));
+        for (id, name) in secrets.chain(configs) {
+            if let Some(listed) = names.get(id) {
+                name.clone_from(listed);
+            }
+        }
+    }
 }
 
 /// Leaves out update settings that have their default values: Docker's clients request defaults with `insertDefaults`.

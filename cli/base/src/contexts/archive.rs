@@ -48,6 +48,8 @@ impl ContextStore {
                 meta = Some(json::from_slice(&bytes)?);
             } else if let Some(file) = TLS_FILE_NAMES.into_iter().find(|file| path == format!("tls/docker/{file}")) {
                 files.push((file, bytes));
+            } else if path.starts_with("tls/kubernetes/") {
+                // Older releases of Docker also exported an endpoint for Kubernetes, which nothing uses.
             } else if !path.ends_with('/') && !entry.header().entry_type().is_dir() {
                 return Err(Failure::new(format!("unexpected file {path} in the context archive")));
             }

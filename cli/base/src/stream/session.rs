@@ -69,8 +69,7 @@ impl TerminalSession {
         let mut live = !matches!(self.wire, SessionProtocol::Frames);
         let mut raw = if is_terminal && live { Some(terminal::RawMode::enter()?) } else { None };
         let mut typed = self.stdin.then(|| input::read(self.tty.then(|| self.detach_keys.clone())));
-        let proxied = self.signals && !self.tty;
-        let mut caught = match (proxied, is_terminal) {
+        let mut caught = match (self.signals, is_terminal) {
             (true, _) => Some(signals::catch(&signals::PROXIED_SIGNALS)?),
             (false, true) => Some(signals::catch(&signals::TERMINATING_SIGNALS)?),
             (false, false) => None,
@@ -122,7 +121,8 @@ impl TerminalSession {
                 signal = next(&mut caught) => {
                     let Some((name, number)) = signal else { caught = None; continue };
                     // Before the process is running, a signal cancels the command.
-                    if !proxied || !live {
+                    // The container outlives a terminal that is closed.
+                    if !self.signals || !live || is_terminal && name == "HUP" {
                         return Err(Failure::quiet(128 + number as u8));
                     }
                     if let Some(bytes) = self.wire.control(&cx.client, ControlMessage::Signal(name)) {

@@ -273,7 +273,7 @@ async fn ensure_volumes(context: &Context, made: &OneOffContainer) -> Result<(),
     for name in &made.external_volumes {
         match context.client.get(format!("/volumes/{}", path_segment(name))).done().await {
             Err(error) if error.status() == Some(404) => {
-                return Err(Failure::new(format!("volume {name} is declared as external, but does not exist"))
+                return Err(Failure::new(format!("external volume {name:?} not found"))
                     .hint(format!("create it with: hoist volume create {name}")));
             }
             other => other?,

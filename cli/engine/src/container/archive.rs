@@ -234,6 +234,10 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
             if !directory && !exists && ends_as_directory(&text) {
                 return Err(Failure::new(format!("directory {text} does not exist")));
             }
+            if !directory && fs_err::metadata(to).is_ok_and(|meta| !meta.is_dir() && !meta.is_file()) {
+                return Err(Failure::new(format!("invalid output path: {text} must be a directory or a regular file"))
+                    .hint("use - as the destination to get a tar archive on standard output"));
+            }
             // In an existing directory, the entry keeps its name; otherwise it gets the given name.
             let (root, target) = if is_dir && (!contents || !directory) {
                 (to.to_owned(), PathBuf::from(top.file_name().unwrap_or_default()))
@@ -387,6 +391,8 @@ mod tests {
         std::os::unix::fs::symlink("new/a", at("link")).unwrap();
         unpack(&file[..], &at("link"), false, false).unwrap();
         assert!(at("link").is_symlink() && fs_err::read_to_string(at("new/a")).unwrap() == "x");
+        let _socket = std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
+        assert!(unpack(&file[..], &at("socket"), false, false).is_err() && !at("socket").is_file());
         assert!(unpack(&file[..], &at("nowhere/"), false, false).is_err());
         assert!(unpack(&tree[..], &at("renamed"), false, false).is_err());
     }

@@ -3,7 +3,7 @@
 use hoist_args::container::AttachArgs;
 use hoist_cli_base::{
     CommandResult, Context, Exit,
-    client::UpgradedConnection,
+    client::{JsonLines, UpgradedConnection},
     failure::Failure,
     stream::{DetachKeys, SessionEnd, SessionProtocol, TerminalSession, terminal},
 };
@@ -30,15 +30,29 @@ pub async fn run(cx: &Context, args: AttachArgs) -> CommandResult {
     }
     let stdin = !args.no_stdin && target.config.open_stdin;
     terminal::check(target.config.tty, stdin)?;
+    let exit = PendingExit::register(cx, &target.id, "not-running").await?;
     let stream =
         open(cx, &target, stdin, AttachStreamOptions { logs: args.logs, running: true }, &args.detach_keys).await?;
-    let (client, id) = (cx.client.clone(), target.id.clone());
-    let waiting = async move { client.post(path(&id, "wait")).answer::<ContainerWaitResponse>().await };
     resize(cx, &target).await;
     let session = session(&target, stream.1.as_deref(), stdin, args.sig_proxy, keys);
     match session.run(cx, stream.0, &mut ()).await? {
         SessionEnd::Detached => Ok(Exit::OK),
-        _ => exit_code_of(waiting.await?),
+        _ => exit.wait().await,
+    }
+}
+
+/// A wait that the daemon has begun, so that it gets the exit code even if the container is removed at once.
+pub(super) struct PendingExit(JsonLines);
+
+impl PendingExit {
+    /// Returns when the daemon has sent the headers of its response, which it does once the wait has begun.
+    pub(super) async fn register(cx: &Context, id: &str, condition: &str) -> Result<Self, Failure> {
+        Ok(Self(cx.client.post(path(id, "wait")).query("condition", condition).lines().await?))
+    }
+
+    pub(super) async fn wait(mut self) -> CommandResult {
+        let lost = || Failure::new("lost the connection while waiting for the container to exit");
+        exit_code_of(self.0.next::<ContainerWaitResponse>().await?.ok_or_else(lost)?)
     }
 }
 
@@ -100,7 +114,7 @@ pub fn session(
         wire: SessionProtocol::Container { id: target.id.clone(), multiplexed },
         tty: target.config.tty,
         stdin: stdin && target.config.open_stdin,
-        signals,
+        signals: signals && !target.config.tty,
         detach_keys: keys,
     }
 }
@@ -119,7 +133,7 @@ pub async fn resize(cx: &Context, target: &ContainerInspectResponse) {
 }
 
 /// Returns the container's exit code.
-pub fn exit_code_of(waited: ContainerWaitResponse) -> CommandResult {
+fn exit_code_of(waited: ContainerWaitResponse) -> CommandResult {
     match waited.error.filter(|error| !error.message.is_empty()) {
         Some(error) => Err(Failure::new(error.message).code(Failure::USAGE)),
         None => Ok(Exit::container(waited.status_code)),

@@ -48,6 +48,7 @@ async fn execute(cx: &Context, args: ExecArgs, signals: bool) -> CommandResult {
         Ok(stream) => stream,
         Err(failure) => return Err(hints::containers(cx, failure, &container).await),
     };
+    let signals = signals && !tty;
     let session = TerminalSession { wire: SessionProtocol::Frames, tty, stdin, signals, detach_keys };
     let mut events = ExecEvents { detach: args.detach };
     match session.run(cx, stream, &mut events).await? {

@@ -8,7 +8,6 @@ use hoist_cli_base::{
     failure::Failure,
     stream::{DetachKeys, SessionEnd, terminal},
 };
-use hoist_docker::dto::container::ContainerWaitResponse;
 
 use crate::{
     checkpoint::directory,
@@ -58,31 +57,11 @@ async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &CheckpointS
         attach::open(cx, &target, args.interactive, attach::AttachStreamOptions::default(), &args.detach_keys).await?;
     let session = attach::session(&target, stream.1.as_deref(), args.interactive, true, keys);
     terminal::check(session.tty, session.stdin)?;
-    // Send the wait request before starting, so that the exit of a short-lived container is not missed.
-    let mut waiting = tokio::spawn({
-        let request = cx.client.clone();
-        let path = path(&target.id, "wait");
-        async move { request.post(path).query("condition", "next-exit").answer::<ContainerWaitResponse>().await }
-    });
-    // The wait request must be sent before the container starts.
-    tokio::select! {
-        biased;
-        done = &mut waiting => return Err(match done {
-            Ok(Err(err)) => err.into(),
-            _ => Failure::new("the daemon closed the connection before the container was started"),
-        }),
-        () = tokio::time::sleep(std::time::Duration::from_millis(2)) => {}
-    }
-    if let Err(err) = from.ask(cx, &target.id).done().await {
-        waiting.abort();
-        return Err(Failure::from(err));
-    }
+    let exit = attach::PendingExit::register(cx, &target.id, "next-exit").await?;
+    from.ask(cx, &target.id).done().await?;
     attach::resize(cx, &target).await;
     match session.run(cx, stream.0, &mut ()).await? {
         SessionEnd::Detached => Ok(Exit::OK),
-        _ => match waiting.await {
-            Ok(waited) => attach::exit_code_of(waited?),
-            Err(_) => Err(Failure::new("lost the connection while waiting for the container to exit")),
-        },
+        _ => exit.wait().await,
     }
 }

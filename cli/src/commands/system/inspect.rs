@@ -42,7 +42,7 @@ pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
                 other => return other,
             }
         }
-        let mut failure = Failure::new(format!("there is no container, image, network or volume {name:?}"));
+        let mut failure = Failure::new(format!("No such object: {name}"));
         failure.status = Some(404);
         Err(hints::containers(cx, failure, name).await)
     })

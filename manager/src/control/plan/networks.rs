@@ -50,7 +50,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
             None if wanted.external && planner.known.lacks(ResourceKind::Network, name) => {
                 let driver = if is_cluster(planner.tables) { "-d overlay --attachable " } else { "" };
                 return Err(ControlError::Conflict(format!(
-                    "network {name} is declared as external, but does not exist: create it with \"hoist network create \
+                    "network {name} declared as external, but could not be found: create it with \"hoist network create \
                      {driver}{name}\""
                 )));
             }

@@ -58,7 +58,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         let id = match there {
             None if wanted.external && !is_here && !is_template(name) && planner.tables.nodes().len() < 2 => {
                 return Err(ControlError::Conflict(format!(
-                    "volume {name} is declared as external, but does not exist: create it with \"hoist volume create \
+                    "external volume {name:?} not found: create it with \"hoist volume create \
                      {name}\", or remove \"external\""
                 )));
             }

@@ -85,6 +85,10 @@ fn service_up(
     });
     let mut pending = leaving.then(|| format!("{name} is being recreated"));
     for task in &live {
+        // A later request finds the container running, and has nothing to do.
+        if let Some(why) = task.status.hook_error.as_ref().filter(|_| task.status.at >= since) {
+            return OperationProgress::Failed(format!("container {}: {why}", task.name));
+        }
         match task_up(tables, service, task, healthy, must_be_healthy) {
             OperationProgress::Done => {}
             OperationProgress::Failed(why) if is_rolled_back(service, task) => pending = pending.or(Some(why)),
