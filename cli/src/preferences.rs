@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::{
     args::{
         Command, ListFormat,
-        build::{BuilderCommand, BuildxCommand},
+        build::BuildxCommand,
         compose::ComposeCommand,
         container::ContainerCommand,
         file::{ConfigCommand, SecretCommand},
@@ -67,7 +67,7 @@ pub fn fill_platform(command: &mut Command, platform: String) {
         C::Pull(args) | C::Image { command: Images::Pull(args) } => &mut args.platform,
         C::Import(args) | C::Image { command: Images::Import(args) } => &mut args.platform,
         C::Build(args)
-        | C::Builder { command: BuilderCommand::Build(args) }
+        | C::Builder { command: BuildxCommand::Build(args) }
         | C::Buildx { command: BuildxCommand::Build(args) }
         | C::Image { command: Images::Build(args) } => {
             if args.platform.is_empty() {
@@ -143,7 +143,7 @@ impl ClientPreferences {
             C::Start(args) | C::Container { command: Containers::Start(args) } => self.keys(&mut args.detach_keys),
             C::Attach(args) | C::Container { command: Containers::Attach(args) } => self.keys(&mut args.detach_keys),
             C::Build(args)
-            | C::Builder { command: BuilderCommand::Build(args) }
+            | C::Builder { command: BuildxCommand::Build(args) }
             | C::Buildx { command: BuildxCommand::Build(args) }
             | C::Image { command: Images::Build(args) } => self.variables(&mut args.build_args, host),
             C::Network { command: NetworkCommand::Ls(args) } => {
@@ -155,7 +155,7 @@ impl ClientPreferences {
             C::Image { command: Images::Prune(args) } => self.prune(&mut args.filters),
             C::Network { command: NetworkCommand::Prune(args) } => self.prune(&mut args.filters),
             C::Volume { command: VolumeCommand::Prune(args) } => self.prune(&mut args.filters),
-            C::Builder { command: BuilderCommand::Prune(args) } => self.prune(&mut args.filters),
+            C::Builder { command: BuildxCommand::Prune(args) } => self.prune(&mut args.filters),
             C::Buildx { command: BuildxCommand::Prune(args) } => self.prune(&mut args.filters),
             C::System { command: SystemCommand::Prune(args) } => self.prune(&mut args.filters),
             other => self.fill_cluster(other),

@@ -407,3 +407,37 @@ fn run_with_a_terminal_passes_sigterm_on() {
     assert_eq!(host.other("sh", &["-c", &script]).code, 143);
     assert_eq!(host.hoist(&["inspect", "-f", "{{.State.Status}}", "box"]).ok(), "exited\n");
 }
+
+#[test]
+fn archive_from_standard_input_keeps_its_owners() {
+    let host = host();
+    host.hoist(&["run", "--name", "old", "busybox", "sh", "-c", "mkdir /db && chown 70:71 /db"]).ok();
+    host.hoist(&["create", "--name", "new", "busybox", "stat", "-c", "%u:%g", "/db"]).ok();
+    host.other("sh", &["-c", &format!("{HOIST} cp old:/db - | {HOIST} cp - new:/")]).ok();
+    assert_eq!(host.hoist(&["start", "-a", "new"]).ok(), "70:71\n");
+}
+
+#[test]
+fn link_follows_its_container_to_a_new_address() {
+    let host = host();
+    let idle = |name: &str, flags: &[&str]| {
+        host.hoist(&[&["run", "-d", "--init", "--name", name], flags, &["busybox", "sleep", "1000"]].concat()).ok()
+    };
+    idle("db", &[]);
+    idle("app", &["--link", "db:pg"]);
+    let old = host.hoist(&["exec", "db", "hostname", "-i"]).ok();
+    host.hoist(&["stop", "db"]).ok();
+    idle("stranger", &["--ip", old.trim()]);
+    host.hoist(&["start", "db"]).ok();
+    let new = host.hoist(&["exec", "db", "hostname", "-i"]).ok();
+    assert_ne!(new, old);
+    assert_eq!(host.hoist(&["exec", "app", "awk", "$2 == \"pg\" {print $1}", "/etc/hosts"]).ok(), new);
+}
+
+#[test]
+fn name_with_two_tags_is_refused_and_builder_has_the_commands_of_buildx() {
+    let host = host();
+    assert_ne!(host.hoist(&["tag", "busybox", "app:1:2"]).code, 0);
+    assert_eq!(host.hoist(&["images", "-q", "app"]).ok(), "");
+    assert!(host.hoist(&["builder", "du"]).ok().contains("Total:"));
+}

@@ -188,6 +188,9 @@ fn jobs_complete_and_unschedulable_tasks_report_the_reason() {
     .ok();
     assert!(host.hoist(&["service", "ls"]).ok().contains("(3/3 completed)"));
     assert_eq!(host.hoist(&["service", "logs", "--raw", "job"]).ok(), "done\ndone\ndone\n");
+    host.hoist(&["service", "update", "--args", "echo again", "job"]).ok();
+    assert_eq!(host.hoist(&["service", "logs", "--raw", "job"]).ok(), "again\nagain\nagain\n");
+    assert_eq!(host.hoist(&["service", "inspect", "-f", "{{.UpdateStatus.State}}", "job"]).ok(), "completed\n");
     host.hoist(&[
         "service",
         "create",

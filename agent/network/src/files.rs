@@ -106,6 +106,15 @@ pub fn update_hosts(text: &str, hostname: &str, domainname: &str, before: &[IpAd
     kept.chain(new.iter().map(String::as_str)).flat_map(|line| [line, "\n"]).collect()
 }
 
+/// Returns a running container's `/etc/hosts` with new addresses for a linked container. The last of its `names` is
+/// not compared, because a rename changes it.
+pub fn replace_link(text: &str, names: &str, addresses: &[IpAddr]) -> String {
+    let stable = |names: &str| names.rsplit_once(' ').map(|(stable, _)| stable.to_owned());
+    let is_old = |line: &str| line.split_once('\t').is_some_and(|(_, theirs)| stable(theirs) == stable(names));
+    let kept = text.lines().filter(|line| !is_old(line)).map(|line| format!("{line}\n"));
+    kept.chain(addresses.iter().map(|address| format!("{address}\t{names}\n"))).collect()
+}
+
 /// Returns the full name first, then the short one that programs look up. The domain can be part of the host name, or
 /// be given separately.
 fn own_names(hostname: &str, domainname: &str) -> String {

@@ -6,17 +6,7 @@ use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::ListFormat;
 
-// `hoist builder …`
-#[derive(Debug, Subcommand)]
-#[command(defer = true)]
-pub enum BuilderCommand {
-    /// Build an image from a Dockerfile
-    Build(Box<BuildArgs>),
-    /// Remove build cache
-    Prune(BuilderPruneArgs),
-}
-
-// `hoist buildx …`
+// `hoist buildx …` and `hoist builder …`
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub enum BuildxCommand {

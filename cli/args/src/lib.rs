@@ -323,7 +323,7 @@ top_level! {
     #[command(display_order = 5, subcommand_required = true, arg_required_else_help = true)]
     Builder {
         #[command(subcommand)]
-        command: build::BuilderCommand,
+        command: build::BuildxCommand,
     },
     /// Build images with the commands of Docker's buildx plugin
     #[command(display_order = 5, hide = true, subcommand_required = true, arg_required_else_help = true)]

@@ -21,7 +21,7 @@ use super::{
     CommandResult, Context,
     args::{
         Command,
-        build::{BuilderCommand, BuildxCommand},
+        build::BuildxCommand,
         compose::ComposeCommand,
         container::ContainerCommand,
         device::{CdiCommand, DeviceCommand},
@@ -137,7 +137,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Image { command } => on_image(cx, command).await,
         C::Build(args) => build::run(cx, *args).await,
         C::Bake(args) => build::bake(cx, *args).await,
-        C::Builder { command } => on_builder(cx, command).await,
+        C::Builder { command } => on_buildx(cx, command).await,
         C::Buildx { command } => on_buildx(cx, command).await,
         C::Images(args) => image::ls::run(cx, args).await,
         C::Pull(args) => image::pull::run(cx, args).await,
@@ -224,14 +224,6 @@ async fn on_image(cx: &Context, command: ImageCommand) -> CommandResult {
         C::Rm(args) => image::rm::run(cx, args).await,
         C::Save(args) => image::save::run(cx, args).await,
         C::Tag(args) => image::tag::run(cx, args).await,
-    }
-}
-
-#[hoist_toolbox::boxed(local)]
-async fn on_builder(cx: &Context, command: BuilderCommand) -> CommandResult {
-    match command {
-        BuilderCommand::Build(args) => build::run(cx, *args).await,
-        BuilderCommand::Prune(args) => build::prune(cx, args).await,
     }
 }
 

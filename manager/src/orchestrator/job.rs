@@ -6,6 +6,7 @@ use super::{
     decide::{ReconcileContext, displaced},
     slot::{self, ServiceSlot},
     successor::{create, restart},
+    update::note_progress,
 };
 use crate::tasks::is_unreachable;
 
@@ -37,6 +38,8 @@ fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: Vec<Service
         0 => usize::MAX,
         most => (most as usize).saturating_sub(running),
     };
+    let is_current = |slot: &ServiceSlot| live(slot).last().is_some_and(|task| task.spec_hash == service.spec_hash);
+    let outdated = slots.iter().any(|slot| slot.wanted && !slot.is_on_lost_node(tables) && !is_current(slot));
     for slot in slots {
         if !slot.wanted {
             remove_all(context, &slot.tasks, "the job needs fewer completions");
@@ -73,6 +76,7 @@ fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: Vec<Service
             room -= 1;
         }
     }
+    note_progress(context, service, outdated);
 }
 
 fn remove_all(context: &mut ReconcileContext<'_>, tasks: &[std::sync::Arc<Task>], cause: &str) {

@@ -89,7 +89,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     for (slot, task) in outdated.iter().take(room as usize) {
         replace(context, service, slot, task);
     }
-    note_progress(context, service, !outdated.is_empty(), busy > 0 || monitored);
+    note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored);
 }
 
 pub(super) fn is_paused(service: &Service) -> bool {
@@ -309,7 +309,7 @@ fn react(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateC
     // Without `update_config`, `up` reports the failure itself, and nothing is held back.
     if service.spec.update.is_none() && !tasks::undoes_data(service) || config.failure_action == FailureAction::Continue
     {
-        note_progress(context, service, false, false);
+        note_progress(context, service, false);
         return;
     }
     let mut changed = service.clone();
@@ -335,8 +335,8 @@ fn react(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateC
     context.decision.steps.push(ReconcileStep::Service { service: Box::new(changed), cause: failure });
 }
 
-/// Records that an update or a rollback is complete, once no slot is outdated or busy.
-fn note_progress(context: &mut ReconcileContext<'_>, service: &Service, outdated: bool, busy: bool) {
+/// Completes the service's update or rollback, unless there is work left.
+pub(super) fn note_progress(context: &mut ReconcileContext<'_>, service: &Service, has_work_left: bool) {
     let Some(update) = &service.update else { return };
     let done = match update.state {
         UpdateState::Updating => UpdateState::Completed,
@@ -344,7 +344,7 @@ fn note_progress(context: &mut ReconcileContext<'_>, service: &Service, outdated
         _ => return,
     };
     let creating = context.decision.steps.iter().any(|step| matches!(step, ReconcileStep::Create { .. }));
-    if outdated || busy || creating {
+    if has_work_left || creating {
         return;
     }
     let mut changed = service.clone();

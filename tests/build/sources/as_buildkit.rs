@@ -104,3 +104,10 @@ fn part_before_the_pivot_of_parents_may_be_a_pattern() {
     }
     assert_eq!(build_and_run(&host), "/out/lib/a/x\n/out/lib/b/x\n");
 }
+
+#[test]
+fn any_user_can_write_to_a_tmpfs_mount() {
+    let host =
+        with_dockerfile("FROM busybox\nUSER 5\nRUN --mount=type=tmpfs,target=/work touch /work/a\nCMD echo ok\n");
+    assert_eq!(build_and_run(&host), "ok\n");
+}

@@ -53,7 +53,7 @@ impl BuildStepMounts {
                     (bind(source.clone(), mount.read_only), source.is_dir())
                 }
                 MountSource::Tmpfs { size } => {
-                    let mut options: Vec<String> = ["nosuid", "nodev"].map(str::to_owned).into();
+                    let mut options: Vec<String> = ["nosuid", "nodev", "mode=1777"].map(str::to_owned).into();
                     options.extend(size.map(|size| format!("size={size}")));
                     (ReadyMount::Tmpfs { target: target.clone(), options }, true)
                 }

@@ -72,11 +72,7 @@ async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endp
         extra.push((name.clone(), address));
     }
     for (alias, other, addresses) in engine.linked(record).await? {
-        let theirs_record = other.record();
-        for address in addresses {
-            let names = format!("{alias} {} {}", theirs_record.effective.hostname, theirs_record.name);
-            extra.push((names, address));
-        }
+        extra.extend(addresses.into_iter().map(|address| (link_names(&alias, &other.record()), address)));
     }
     if spec.network_mode == NetworkMode::Host {
         let mut text = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
@@ -97,8 +93,29 @@ async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endp
 /// networks stands even if this fails.
 pub(super) async fn update_hosts(engine: &EngineInner, handle: &ContainerHandle, before: &[Endpoint]) {
     let after = engine.options.networks.endpoints_of(handle.id.as_str()).await;
-    let (record, path) = (handle.record(), handle.paths().hosts);
+    let record = handle.record();
     let (name, domain) = (&record.effective.hostname, record.spec.domainname.as_deref().unwrap_or_default());
+    edit_hosts(handle, |text| files::update_hosts(text, name, domain, &addresses(before), &addresses(&after)));
+}
+
+/// Gives the running containers that have linked this one its new addresses, as the old ones may be a stranger's now.
+pub(super) fn update_links_to(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endpoint]) {
+    for link in engine.links().into_iter().filter(|link| link.to == record.id) {
+        if let Ok(holder) = engine.registry.find(link.holder.as_str())
+            && holder.status().is_up()
+        {
+            let names = link_names(&link.alias, record);
+            edit_hosts(&holder, |text| files::replace_link(text, &names, &addresses(endpoints)));
+        }
+    }
+}
+
+fn link_names(alias: &str, target: &ContainerRecord) -> String {
+    format!("{alias} {} {}", target.effective.hostname, target.name)
+}
+
+fn edit_hosts(handle: &ContainerHandle, edit: impl FnOnce(&str) -> String) {
+    let path = handle.paths().hosts;
     let update = || {
         // The container can make the file as large as it likes.
         let mut text = String::new();
@@ -106,10 +123,10 @@ pub(super) async fn update_hosts(engine: &EngineInner, handle: &ContainerHandle,
             return Err(std::io::ErrorKind::FileTooLarge.into());
         }
         // Written in place, because the container has this inode mounted.
-        fs_err::write(&path, files::update_hosts(&text, name, domain, &addresses(before), &addresses(&after)))
+        fs_err::write(&path, edit(&text))
     };
     if let Err(error) = update() {
-        tracing::warn!(container = %record.name, %error, "cannot update /etc/hosts");
+        tracing::warn!(container = %handle.record().name, %error, "cannot update /etc/hosts");
     }
 }
 

@@ -180,6 +180,10 @@ impl EngineInner {
         let ((sandbox, endpoints), (mut mounts, _opened, user, accounts)) = (attached?, prepared?);
         let mut names = files::write_network_files(self, handle, record, &endpoints).await?;
         names.extend(accounts);
+        // Only a container that has run can have been linked by one that is running.
+        if has_run {
+            files::update_links_to(self, record, &endpoints);
+        }
         labels::apply(self, record, (&snapshot.upper, &snapshot.lower), &mut mounts, &names).await?;
         let selinux = self.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux);
         let record = &self.with_link_variables(record).await?;

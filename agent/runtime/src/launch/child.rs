@@ -404,6 +404,8 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         apply::check_executable(process)?;
         wait_for_start(child)?;
     }
+    let private = || (3..first_free).chain([child.wire.as_fd().as_raw_fd()]).collect();
+    let init = child.init.take().map(|init| init.prepare(private())).transpose().step("prepare the init process")?;
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
     }
@@ -427,7 +429,7 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
     }
     // Last, because the command can trace its init, and would escape any restriction that init lacks.
-    if let Some(init) = &child.init {
+    if let Some(init) = init {
         init.start(&process.args, &env).step("start the command under the init process")?;
     }
     Err(apply::execute(process, &env))

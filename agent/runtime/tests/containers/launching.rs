@@ -233,8 +233,9 @@ fn init_is_confined_as_the_command_is() {
 #[test]
 fn init_that_may_not_execute_its_program_hides_the_launcher() {
     let mut layers = LayeredBundle::new("tr -d '\\0' </proc/1/cmdline; readlink /proc/1/exe || exit 7");
+    let denied = ["execveat", "close_range", "socketpair", "sendto", "recvfrom"];
     layers.bundle.spec["linux"]["seccomp"] =
-        json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["execveat"], "action": "SCMP_ACT_ERRNO"}]});
+        json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": denied, "action": "SCMP_ACT_ERRNO"}]});
     let code = alone(|| {
         let (launched, mut pipes) = layers.launch(&layers.spec(), |launch| launch.init = true).unwrap();
         assert_eq!(pipes.text(), "init");

@@ -131,12 +131,14 @@ async fn into(cx: &Context, args: &CpArgs, from: CopyEndpoint, name: &str, to: &
         found = self::stat(cx, name, &to).await?.0;
     }
     let into_dir = found.as_ref().is_some_and(is_dir);
+    // An archive usually comes from another container or a backup, whose owners matter.
+    let keeps_owners = args.archive || !matches!(from, CopyEndpoint::Here(_));
     let put = |directory: &str| {
         cx.client
             .put(path(&container, "archive"))
             .query("path", directory)
             .query("noOverwriteDirNonDir", "true")
-            .query("owner", if args.archive { "archive" } else { "root" })
+            .query("owner", if keeps_owners { "archive" } else { "root" })
             // For daemons that do not know `owner`.
             .flag("copyUIDGID", args.archive)
     };

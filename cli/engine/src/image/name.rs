@@ -7,9 +7,11 @@ pub fn split(image: &str) -> (&str, &str) {
     if let Some((name, digest)) = image.split_once('@') {
         return (name, digest);
     }
+    let has_tag = |name: &str| name.rsplit('/').next().is_some_and(|last| last.contains(':'));
     match image.rsplit_once(':') {
-        // A colon before the last slash is a port. One at the end stays in the name, which is then invalid.
-        Some((name, tag)) if !tag.is_empty() && !tag.contains('/') => (name, tag),
+        // A colon before the last slash is a port. One at the end, or a second one, stays in the name, which is then
+        // invalid.
+        Some((name, tag)) if !tag.is_empty() && !tag.contains('/') && !has_tag(name) => (name, tag),
         _ => (image, ""),
     }
 }

@@ -6,6 +6,7 @@
 mod reaper;
 
 use std::ffi::CString;
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -51,42 +52,68 @@ impl Init {
         Ok(())
     }
 
-    /// Turns this process into init, and returns in a child, which is to execute the command.
-    pub(crate) fn start(&self, args: &[CString], env: &[CString]) -> io::Result<()> {
+    /// Makes the system calls that can precede the container's seccomp filter, which need not allow them. `private`
+    /// are the descriptors that only the command may keep.
+    pub(crate) fn prepare(self, private: Vec<RawFd>) -> io::Result<PreparedInit> {
         // Without a pid namespace, orphans would go to another reaper.
         sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0)?;
-        let (init_end, mut command_end) = UnixStream::pair()?;
-        SigSet::all().thread_block()?;
-        // SAFETY: the container's process has a single thread.
-        if let ForkResult::Parent { child } = unsafe { nix::unistd::fork() }? {
-            command_end.write_all(&child.as_raw().to_ne_bytes())?;
-            drop(command_end);
-            sys::dup_to(init_end.as_raw_fd(), reaper::SOCKET_FD)?;
-            self.execute(args, env);
-        }
-        drop(init_end);
-        sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0)?;
-        // The command gets its own process group, in the foreground if there is a terminal. A signal from the terminal
-        // then reaches it once, and is not forwarded a second time. SIGTTOU must still be blocked for this.
-        rustix::process::setpgid(None, None)?;
-        let _ = rustix::termios::tcsetpgrp(rustix::stdio::stdin(), rustix::process::getpid());
-        command_end.read_to_end(&mut Vec::new())?;
-        Ok(SigSet::all().thread_unblock()?)
+        let (init_end, command_end) = UnixStream::pair()?;
+        Ok(PreparedInit {
+            init: self,
+            private,
+            init_end: init_end.into(),
+            command_end: OwnedFd::from(command_end).into(),
+        })
     }
 
     fn execute(&self, args: &[CString], env: &[CString]) -> ! {
-        let first_unused = (reaper::SOCKET_FD + 1).cast_unsigned();
-        if let Some(program) = &self.program
-            && sys::cloexec_from(first_unused).is_ok()
-        {
+        if let Some(program) = &self.program {
             let args = [&[reaper::NAME.to_owned(), c"--".to_owned()], args].concat();
             sys::fexecve(program.as_fd(), &args, env);
         }
         // A security policy forbids the program. This process does its work, and stays untraceable, because it has the
         // launcher's memory.
         self.title.overwrite();
-        sys::close_from(first_unused);
+        sys::close_from(reaper::SOCKET_FD.cast_unsigned() + 1);
         reaper::run()
+    }
+}
+
+/// An init with its connection to the command.
+pub(crate) struct PreparedInit {
+    init: Init,
+    private: Vec<RawFd>,
+    init_end: OwnedFd,
+    /// A file, because a socket would use `sendto` and `recvfrom`, which a profile without networking denies.
+    command_end: File,
+}
+
+impl PreparedInit {
+    /// Turns this process into init, and returns in a child, which is to execute the command.
+    pub(crate) fn start(self, args: &[CString], env: &[CString]) -> io::Result<()> {
+        let Self { init, private, init_end, mut command_end } = self;
+        SigSet::all().thread_block()?;
+        // SAFETY: the container's process has a single thread.
+        if let ForkResult::Parent { child } = unsafe { nix::unistd::fork() }? {
+            command_end.write_all(&child.as_raw().to_ne_bytes())?;
+            drop(command_end);
+            // One by one, because the filter may deny `close_range`.
+            for fd in private {
+                // SAFETY: this process never returns to the owners of these descriptors.
+                unsafe { libc::close(fd) };
+            }
+            sys::dup_to(init_end.as_raw_fd(), reaper::SOCKET_FD)?;
+            init.execute(args, env);
+        }
+        drop(init_end);
+        let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0);
+        // The command gets its own process group, in the foreground if there is a terminal. A signal from the terminal
+        // then reaches it once, and is not forwarded a second time. SIGTTOU must still be blocked for this.
+        rustix::process::setpgid(None, None)?;
+        let _ = rustix::termios::tcsetpgrp(rustix::stdio::stdin(), rustix::process::getpid());
+        // Init sends nothing, and closes its end when it is ready.
+        let _ = command_end.read(&mut [0]);
+        Ok(SigSet::all().thread_unblock()?)
     }
 }
 
