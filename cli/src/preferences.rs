@@ -155,8 +155,9 @@ impl ClientPreferences {
             C::Image { command: Images::Prune(args) } => self.prune(&mut args.filters),
             C::Network { command: NetworkCommand::Prune(args) } => self.prune(&mut args.filters),
             C::Volume { command: VolumeCommand::Prune(args) } => self.prune(&mut args.filters),
-            C::Builder { command: BuildxCommand::Prune(args) } => self.prune(&mut args.filters),
-            C::Buildx { command: BuildxCommand::Prune(args) } => self.prune(&mut args.filters),
+            C::Builder { command: BuildxCommand::Prune(args) } | C::Buildx { command: BuildxCommand::Prune(args) } => {
+                self.prune(&mut args.filters)
+            }
             C::System { command: SystemCommand::Prune(args) } => self.prune(&mut args.filters),
             other => self.fill_cluster(other),
         }

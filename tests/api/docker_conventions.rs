@@ -251,3 +251,14 @@ fn old_clients_get_placeholders_only_for_images_without_any_name() {
     host.hoist(&["tag", "hoist/hello", "busybox"]).ok();
     assert_eq!(names(), r#"["<none>:<none>"] ["<none>@<none>"]"#);
 }
+
+#[test]
+fn start_fails_with_500_if_a_shared_namespace_is_gone() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["create", "--name", "owner", "--ipc", "shareable", "busybox"]).ok();
+    for kind in ["pid", "ipc"] {
+        host.hoist(&["create", "--name", kind, &format!("--{kind}=container:owner"), "busybox"]).ok();
+        assert_eq!(ask(&host, "POST", &format!("/containers/{kind}/start"), "application/json", "").0, 500);
+    }
+}

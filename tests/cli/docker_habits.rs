@@ -441,3 +441,27 @@ fn name_with_two_tags_is_refused_and_builder_has_the_commands_of_buildx() {
     assert_eq!(host.hoist(&["images", "-q", "app"]).ok(), "");
     assert!(host.hoist(&["builder", "du"]).ok().contains("Total:"));
 }
+
+#[test]
+fn sidecar_loses_the_network_when_its_owner_stops() {
+    let host = host();
+    host.hoist(&["run", "-d", "--init", "--name", "vpn", "-p", "8080:80", "busybox", "sleep", "1000"]).ok();
+    host.hoist(&["run", "-d", "--init", "--name", "app", "--network", "container:vpn", "busybox", "sleep", "1000"])
+        .ok();
+    let links = || host.hoist(&["exec", "app", "ls", "/sys/class/net"]).ok();
+    assert!(links().contains("eth0"));
+    host.hoist(&["stop", "vpn"]).ok();
+    assert!(!links().contains("eth0"));
+    host.hoist(&["start", "vpn"]).ok();
+    host.hoist(&["restart", "app"]).ok();
+    assert!(links().contains("eth0"));
+}
+
+#[test]
+fn installers_find_their_phrases_under_the_name_docker() {
+    let host = host();
+    host.other("ln", &["-s", HOIST, "docker"]).ok();
+    assert!(host.other("./docker", &["compose", "version"]).ok().starts_with("Docker Compose version v5."));
+    let unreachable = host.other("./docker", &["-H", "unix:///nowhere", "ps"]);
+    assert!(unreachable.fails(1).contains("Cannot connect to the Docker daemon at unix:///nowhere"));
+}

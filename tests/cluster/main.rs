@@ -27,6 +27,7 @@ mod service_updates;
 mod services;
 mod slurm;
 mod slurm_clients;
+mod swarm_scope;
 mod upgrade;
 mod volume_moves;
 mod volumes;

@@ -8,7 +8,7 @@ use crate::support::{
 };
 
 /// Creates a manager and a worker that have the image.
-fn two() -> TestCluster {
+pub(super) fn two() -> TestCluster {
     let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
@@ -21,7 +21,7 @@ fn two() -> TestCluster {
 const HOSTNAME_SERVER: &str = "while :; do hostname | nc -l -p 80; done";
 
 /// Returns the only container of a service on a host.
-fn container(cluster: &TestCluster, at: usize, service: &str) -> String {
+pub(super) fn container(cluster: &TestCluster, at: usize, service: &str) -> String {
     let mut found = String::new();
     let filter = format!("label=hoist.service.name={service}");
     assert!(
@@ -582,37 +582,4 @@ fn no_request_fails_while_a_daemon_starts() {
         assert!(calls > 0 && failed.is_empty(), "{} of {calls} calls failed: {:?}", failed.len(), failed.first());
     }
     assert_eq!(cluster.hosts[1].hoist(&["logs", &client]).stderr, "");
-}
-
-#[test]
-fn macvlan_network_with_swarm_scope_uses_the_configuration_of_each_node() {
-    let cluster = two();
-    let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
-    let run = |at: usize, line: &str| cluster.hosts[at].hoist(&line.split(' ').collect::<Vec<_>>());
-    for (at, range) in ["10.5.0.64/26", "10.5.0.128/26"].into_iter().enumerate() {
-        run(at, &format!("network create --config-only --subnet 10.5.0.0/24 --ip-range {range} -o parent=eth0 own"))
-            .ok();
-    }
-    assert!(run(0, "network create -d overlay --config-from own lan").fails(1).contains("configuration network"));
-    run(0, "network create -d macvlan --scope swarm --attachable --config-from own lan").ok();
-    manager.write(
-        "compose.yaml",
-        "services: {web: {image: busybox, command: sleep 1000, stop_grace_period: 0s, networks: [lan], deploy: {mode: global}}}
-networks: {lan: {external: true}}",
-    );
-    run(0, "stack deploy -c compose.yaml --resolve-image never --detach=false s").ok();
-    let address = |at| {
-        let format = "{{.NetworkSettings.Networks.lan.IPAddress}}";
-        run(at, &format!("inspect -f {format} {}", container(&cluster, at, "s_web"))).ok().trim().to_owned()
-    };
-    let [near, far] = [0, 1].map(address);
-    assert!(near.starts_with("10.5.0.6") && far.starts_with("10.5.0.1"), "{near} {far}");
-    run(1, &format!("run --rm --network lan busybox ping -c1 -w10 {near}")).ok();
-    let listed = run(0, "network ls -f name=lan --format {{.Driver}},{{.Scope}}").ok();
-    assert_eq!(listed, "macvlan,swarm\n");
-
-    assert!(run(0, "network rm lan").fails(1).contains("in use by service s_web"));
-    run(0, "stack rm --detach=false s").ok();
-    run(0, "network rm lan").ok();
-    assert!(until(|| [manager, worker].iter().all(|host| host.hoist(&["network", "inspect", "lan"]).code == 1)));
 }

@@ -92,3 +92,15 @@ fn defaults_of_the_daemon_apply_to_builds_and_outlast_a_change() {
     host.hoist(&["start", "-a", "box"]).ok();
     host.hoist(&["run", "--rm", "busybox", "sh", "-c", "test $$ = 1"]).ok();
 }
+
+#[test]
+fn paths_that_inspect_lists_as_masked_are_masked() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["run", "-d", "--init", "--name", "box", "busybox", "sleep", "1000"]).ok();
+    let listed = host.hoist(&["inspect", "-f", "{{join .HostConfig.MaskedPaths \" \"}}", "box"]).ok();
+    let script =
+        format!("for p in {}; do [ ! -e $p ] || grep -q \" $p \" /proc/mounts || echo $p; done", listed.trim());
+    assert!(listed.contains("/proc/kcore"), "{listed}");
+    assert_eq!(host.hoist(&["exec", "box", "sh", "-c", &script]).ok(), "");
+}

@@ -173,6 +173,10 @@ impl Printer {
             return self.say_verbatim(line.to_string());
         }
         let mut text = format!("{} {}", self.paint("hoist:", "1;31"), failure.message.trim_end());
+        if self.is_docker {
+            // Scripts that wait for the daemon look for this phrase.
+            text = text.replacen("cannot connect to the daemon at", "Cannot connect to the Docker daemon at", 1);
+        }
         for hint in &failure.hints {
             text.push_str(&format!("\n{} {hint}", self.paint("hint:", "1;36")));
         }

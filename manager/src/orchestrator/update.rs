@@ -194,11 +194,10 @@ fn has_failed(task: &Task) -> bool {
         || status.is_restarting()
 }
 
-/// Returns the desired state of a task that was replaced. A compose service's container makes room for its successor;
-/// any other service's, also a stack's, stays as part of its history. So does one that failed, for diagnosis.
+/// Returns the desired state of a task that was replaced. A compose service's container is removed, which passes its name
+/// and its anonymous volumes on; any other service's stays as part of its history. So does one that failed, for diagnosis.
 fn replaced(service: &Service, task: &Task) -> TaskState {
-    let has_fixed_names = service.spec.compose.as_ref().is_some_and(|origin| !origin.swarm_names);
-    if has_fixed_names && !has_failed(task) { TaskState::Remove } else { TaskState::Shutdown }
+    if service.spec.compose.is_some() && !has_failed(task) { TaskState::Remove } else { TaskState::Shutdown }
 }
 
 fn replace(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {

@@ -26,8 +26,7 @@ fn stack_containers_have_the_names_and_labels_of_swarm() {
     assert_eq!(running(&host, "label=com.docker.stack.namespace=s").lines().count(), 2);
     assert_ne!(running(&host, "name=s-base-1"), "", "web refers to it by this name");
     deploy(&host, "services: {web: {IDLE, hostname: other}, base: {IDLE}}");
-    let history = || host.hoist(&["service", "ps", "--format", "{{.DesiredState}}", "s_web"]).ok();
-    assert!(wait_until(|| history() == "Running\nShutdown\n"), "{}", history());
+    assert!(wait_until(|| host.hoist(&["ps", "-aq", "--filter", "name=s_web"]).ok().lines().count() == 1));
     assert_ne!(running(&host, "name=s_web.1"), web);
     host.hoist(&["stack", "rm", "--detach=false", "s"]).ok();
     assert!(wait_until(|| host.hoist(&["ps", "-aq"]).ok().is_empty()));
@@ -163,4 +162,18 @@ configs: {c: {file: token}}",
     host.hoist(&["service", "update", "--secret-rm", "s_a", "s_web"]).ok();
     assert_eq!(names(), "s_b s_c\n");
     assert_eq!(host.hoist(&["exec", &running(&host, "name=s_web"), "ls", "/run/secrets"]).ok(), "b\n");
+}
+
+#[test]
+fn deploy_waits_for_health_and_keeps_anonymous_volumes() {
+    let host = cluster();
+    for (release, expected) in [(1, "1\n"), (2, "1\n2\n"), (3, "1\n2\n3\n")] {
+        let service = format!(
+            "image: busybox, stop_grace_period: 0s, volumes: [/data],
+             command: [sh, -c, 'sleep 1; echo {release} >>/data/log; touch /ready; sleep 1000'],
+             healthcheck: {{test: test -e /ready, interval: 100ms, start_period: 5m, start_interval: 100ms}}"
+        );
+        deploy(&host, &format!("services: {{web: {{{service}}}}}"));
+        assert_eq!(host.hoist(&["exec", &running(&host, "name=s_web"), "cat", "/data/log"]).ok(), expected);
+    }
 }

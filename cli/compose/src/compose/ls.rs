@@ -58,6 +58,7 @@ pub fn version(context: &Context, flags: &VersionArgs) -> CommandResult {
     context.printer.line(match (flags.short, flags.format.as_str()) {
         (true, _) => COMPOSE_VERSION.to_owned(),
         (false, "json") => json!({ "version": COMPOSE_VERSION }).to_string(),
+        (false, "pretty" | "") if context.printer.is_docker() => format!("Docker Compose version v{COMPOSE_VERSION}"),
         (false, "pretty" | "") => format!("Hoist Compose version {COMPOSE_VERSION}"),
         (false, other) => {
             return Err(Failure::new(format!("invalid format {other:?}")).hint("expected pretty or json"));

@@ -42,6 +42,8 @@ pub async fn run(cx: &Context, args: DeployArgs) -> CommandResult {
         remove_orphans: args.prune,
         with_registry_auth: args.with_registry_auth,
         stack: true,
+        // In Swarm, a task is not running until it is healthy.
+        wait: !args.detach,
         ..UpOptions::default()
     };
     if args.detach {
