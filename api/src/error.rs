@@ -127,7 +127,7 @@ fn docker_wording(error: &EngineError) -> Option<String> {
         NetworkError::Overlap { .. } => format!("Pool overlaps with other one on this address space: {error}"),
         NetworkError::PortInUse { address, protocol, holder } => {
             format!(
-                "Bind for {address} failed: port is already allocated: this {protocol} port is already in use by {holder}"
+                "Bind for {address} failed: port is already allocated: {protocol} address already in use by {holder}"
             )
         }
         _ => return None,

@@ -262,3 +262,14 @@ fn start_fails_with_500_if_a_shared_namespace_is_gone() {
         assert_eq!(ask(&host, "POST", &format!("/containers/{kind}/start"), "application/json", "").0, 500);
     }
 }
+
+#[test]
+fn exec_of_a_container_that_has_stopped_meanwhile_is_a_conflict() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["run", "-d", "--init", "--name", "box", "busybox", "sleep", "1000"]).ok();
+    let (_, exec) = ask(&host, "POST", "/containers/box/exec", "application/json", r#"{"Cmd": ["true"]}"#);
+    host.hoist(&["stop", "box"]).ok();
+    let start = format!("/exec/{}/start", exec["Id"].as_str().unwrap());
+    assert_eq!(ask(&host, "POST", &start, "application/json", "{}").0, 409);
+}

@@ -90,7 +90,11 @@ pub async fn start(
     // As in Docker, the start request decides how output is sent, regardless of what was specified when the exec was
     // created.
     let raw = asked.tty;
-    let started = state.engine.exec_start(&id, size).await;
+    let started = match state.engine.exec_start(&id, size).await {
+        // The container has stopped or been paused since the exec was created.
+        Err(error) if error.kind() == hoist_engine::ErrorKind::Conflict => return Err(error.into()),
+        started => started,
+    };
     let plan = PumpOptions { stdin: attach.stdin, stdout: attach.stdout, stderr: attach.stderr, raw, keys };
     let hijack = HijackRequest::from_parts(parts.extensions.remove(), &parts.headers);
     let (stop, engine) = (state.stop.clone(), state.engine.clone());

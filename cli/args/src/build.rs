@@ -26,6 +26,7 @@ pub enum BuildxCommand {
     History(UnsupportedCommandArgs),
     /// Inspect and combine images in registries
     #[command(subcommand_required = true, arg_required_else_help = true)]
+    #[command(after_help = "Example:\n  hoist buildx imagetools inspect registry.example.com/app:1")]
     Imagetools {
         #[command(subcommand)]
         command: ImagetoolsCommand,

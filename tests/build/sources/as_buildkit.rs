@@ -111,3 +111,15 @@ fn any_user_can_write_to_a_tmpfs_mount() {
         with_dockerfile("FROM busybox\nUSER 5\nRUN --mount=type=tmpfs,target=/work touch /work/a\nCMD echo ok\n");
     assert_eq!(build_and_run(&host), "ok\n");
 }
+
+#[test]
+fn health_check_does_not_use_the_shell_of_the_build() {
+    let host = with_dockerfile(
+        "FROM busybox\nSHELL [\"sh\", \"-o\", \"pipefail\", \"-c\"]\nHEALTHCHECK --interval=100ms CMD false | true\n",
+    );
+    build(&host, &["-t", "app", "context"]).ok();
+    host.hoist(&["run", "-d", "--init", "--name", "box", "app", "sleep", "1000"]).ok();
+    let health = || host.hoist(&["inspect", "-f", "{{.State.Health.Status}}", "box"]).ok();
+    assert!(support::wait_until(|| health() != "starting\n"));
+    assert_eq!(health(), "healthy\n");
+}

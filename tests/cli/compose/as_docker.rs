@@ -577,5 +577,5 @@ fn keys_of_other_tools_do_not_recreate_a_service() {
     write_project(&host, &file(2));
     assert_eq!(steps(&host, &["compose", "up", "-d"], "Container p-web-1"), ["Running"]);
     write_project(&host, &file(2).replace("x-note: a", "x-note: b"));
-    assert!(steps(&host, &["compose", "up", "-d"], "Container p-web-1").contains(&"Recreate".to_owned()));
+    assert!(steps(&host, &["compose", "up", "-d"], "Container p-web-1").contains(&"Created".to_owned()));
 }

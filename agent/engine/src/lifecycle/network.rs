@@ -1,6 +1,7 @@
 //! Converts a container's settings to requests for the network crate.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, PortSpec, Protocol};
@@ -69,6 +70,26 @@ pub(super) fn connect_request(record: &ContainerRecord, wish: &NetworkAttachment
 }
 
 impl EngineInner {
+    /// Removes a container's links if others run in its network namespace, which then outlives it. They must not keep
+    /// addresses that are given to other containers.
+    pub(super) async fn disconnect_guests(&self, owner: &ContainerHandle) {
+        let is_guest = |other: &Arc<ContainerHandle>| match &other.record().spec.network_mode {
+            NetworkMode::Container(name) => {
+                other.status().is_up() && self.registry.find(name).is_ok_and(|found| found.id == owner.id)
+            }
+            _ => false,
+        };
+        if !self.registry.all().iter().any(is_guest) {
+            return;
+        }
+        let (id, networks) = (owner.id.as_str(), &self.options.networks);
+        for endpoint in networks.endpoints_of(id).await {
+            if let Err(error) = networks.disconnect(id, &endpoint.network).await {
+                tracing::warn!(container = id, %error, "cannot disconnect a shared network namespace");
+            }
+        }
+    }
+
     /// Finds a network of this machine, or one of the cluster's, which is created here on first use.
     pub(crate) async fn find_network(&self, name: &str) -> Result<Network> {
         match self.options.networks.inspect(name).await {

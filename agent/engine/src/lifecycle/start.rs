@@ -290,26 +290,6 @@ impl EngineInner {
         left.into_iter().map(|actor| ("network", "disconnect", actor)).chain(unmounted).collect()
     }
 
-    /// Removes a container's links if others run in its network namespace, which then outlives it. They must not keep
-    /// addresses that are given to other containers.
-    async fn disconnect_guests(&self, owner: &ContainerHandle) {
-        let is_guest = |other: &Arc<ContainerHandle>| match &other.record().spec.network_mode {
-            NetworkMode::Container(name) => {
-                other.status().is_up() && self.registry.find(name).is_ok_and(|found| found.id == owner.id)
-            }
-            _ => false,
-        };
-        if !self.registry.all().iter().any(is_guest) {
-            return;
-        }
-        let (id, networks) = (owner.id.as_str(), &self.options.networks);
-        for endpoint in networks.endpoints_of(id).await {
-            if let Err(error) = networks.disconnect(id, &endpoint.network).await {
-                tracing::warn!(container = id, %error, "cannot disconnect a shared network namespace");
-            }
-        }
-    }
-
     /// Removes the run's cgroup and its directory in the run root.
     pub(super) async fn remove_run_state(&self, handle: &ContainerHandle, record: &ContainerRecord) {
         let cgroup = self.cgroup_path(record);

@@ -43,7 +43,7 @@ impl EngineInner {
                     continue;
                 }
                 let result = tokio::select! {
-                    result = probe(&engine, &handle, &check, &record.effective.shell) => result,
+                    result = probe(&engine, &handle, &check) => result,
                     () = care.cancelled() => return,
                     () = engine.closing.cancelled() => return,
                 };
@@ -107,19 +107,12 @@ fn apply_check_result(health: &mut ContainerHealth, check: &Healthcheck, result:
     }
 }
 
-async fn probe(
-    engine: &Arc<EngineInner>,
-    handle: &Arc<ContainerHandle>,
-    check: &Healthcheck,
-    shell: &[String],
-) -> HealthResult {
+async fn probe(engine: &Arc<EngineInner>, handle: &Arc<ContainerHandle>, check: &Healthcheck) -> HealthResult {
     let start = engine.options.clock.now();
     let limit = check.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(DEFAULT_CHECK_TIMEOUT);
     let command = match check.test.split_first() {
-        Some((kind, rest)) if kind == "CMD-SHELL" => {
-            let shell = if shell.is_empty() { vec!["/bin/sh".to_owned(), "-c".to_owned()] } else { shell.to_vec() };
-            shell.into_iter().chain([rest.join(" ")]).collect()
-        }
+        // Docker ignores the image's `SHELL` here, so checks are not written for its options, such as `pipefail`.
+        Some((kind, rest)) if kind == "CMD-SHELL" => vec!["/bin/sh".to_owned(), "-c".to_owned(), rest.join(" ")],
         Some((_, rest)) => rest.to_vec(),
         None => Vec::new(),
     };

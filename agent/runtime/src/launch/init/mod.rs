@@ -103,6 +103,9 @@ impl PreparedInit {
                 unsafe { libc::close(fd) };
             }
             sys::dup_to(init_end.as_raw_fd(), reaper::SOCKET_FD)?;
+            if init_end.as_raw_fd() != reaper::SOCKET_FD {
+                drop(init_end);
+            }
             init.execute(args, env);
         }
         drop(init_end);
