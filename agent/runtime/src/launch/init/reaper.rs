@@ -44,11 +44,14 @@ pub fn run() -> ! {
         sigfillset(&raw mut all);
     }
     // `kill` takes any other number for a group of processes.
-    while command > 0 {
+    if command <= 0 {
+        _exit(FAILURE_EXIT_CODE);
+    }
+    loop {
         let mut signal = 0;
         // SAFETY: the set is initialised, and `signal` lives through the call.
         if unsafe { sigwait(&raw const all, &raw mut signal) } != 0 {
-            break;
+            _exit(FAILURE_EXIT_CODE);
         }
         if signal == SIGCHLD {
             reap(command);
@@ -56,7 +59,6 @@ pub fn run() -> ! {
             kill(command, signal);
         }
     }
-    _exit(FAILURE_EXIT_CODE)
 }
 
 /// Reaps all children that have exited, and exits if the command is one of them.
