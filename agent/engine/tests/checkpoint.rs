@@ -272,6 +272,9 @@ fn invalid_requests_are_refused() {
         engine.unpause(&id).await.unwrap();
         let error = engine.restore(&id, "none", None).await.unwrap_err();
         assert!(matches!(error, EngineError::NoSuchCheckpoint { .. }), "{error}");
+        let with_init = started(&engine, ContainerSpec { init: Some(true), ..counter(&m, "with-init") }).await;
+        refused(&engine, &with_init, options("one"), "--init=false").await;
+        engine.stop(&with_init, StopOptions::default()).await.unwrap();
         let short = ContainerSpec { auto_remove: true, ..counter(&m, "short") };
         let short = started(&engine, short).await;
         refused(&engine, &short, options("one"), "--checkpoint-dir").await;

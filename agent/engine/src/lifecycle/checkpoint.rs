@@ -34,6 +34,12 @@ impl EngineInner {
         let record = handle.record();
         let images = checkpoint_path(&handle, &options.name, options.dir.as_deref())?;
         self.check_can_checkpoint(name, &handle, &record, &options)?;
+        // CRIU saves a process whose program is a file in memory, but cannot restore it.
+        if record.has_init() {
+            return Err(EngineError::InvalidParameter(format!(
+                "container {name} has an init process, which cannot be restored: create it with --init=false"
+            )));
+        }
         if fs_err::symlink_metadata(&images).is_ok() {
             return Err(EngineError::Conflict(format!(
                 "checkpoint with name {} already exists for container {name}: {}",
