@@ -181,7 +181,10 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
         "memory" | "memswap" | "cpushares" | "cpuperiod" | "cpuquota" | "cpusetcpus" | "cpusetmems" => {
             limit(&mut order.resources, key, value)?;
         }
-        "hostname" => drop(order.args.insert("BUILDKIT_SANDBOX_HOSTNAME".to_owned(), value)),
+        // The build argument wins, in whichever order the two arrive.
+        "hostname" => {
+            order.args.entry("BUILDKIT_SANDBOX_HOSTNAME".to_owned()).or_insert(value);
+        }
         "cache-imports" => {
             let imports: Option<Vec<CacheImport>> =
                 json::from_str(&value).map_err(|error| format!("invalid cache-imports: {error}"))?;
@@ -431,6 +434,17 @@ mod tests {
             ("gcs", &[], "\"gcs\" is not supported"),
         ] {
             assert!(exporter(kind, attributes).unwrap_err().contains(words), "{kind} {attributes:?}");
+        }
+    }
+
+    #[test]
+    fn hostname_argument_wins_over_the_attribute() {
+        let mut given = [("hostname", "attribute"), ("build-arg:BUILDKIT_SANDBOX_HOSTNAME", "argument")];
+        for _ in 0..2 {
+            let attributes = given.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let build = parse_frontend_attributes(attributes, &FrontendInputs::new()).unwrap();
+            assert_eq!(build.order.args["BUILDKIT_SANDBOX_HOSTNAME"], "argument");
+            given.reverse();
         }
     }
 }
