@@ -181,10 +181,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
         "memory" | "memswap" | "cpushares" | "cpuperiod" | "cpuquota" | "cpusetcpus" | "cpusetmems" => {
             limit(&mut order.resources, key, value)?;
         }
-        // The build argument wins, in whichever order the two arrive.
-        "hostname" => {
-            order.args.entry("BUILDKIT_SANDBOX_HOSTNAME".to_owned()).or_insert(value);
-        }
+        "hostname" => default_argument(order, "BUILDKIT_SANDBOX_HOSTNAME", value),
         "cache-imports" => {
             let imports: Option<Vec<CacheImport>> =
                 json::from_str(&value).map_err(|error| format!("invalid cache-imports: {error}"))?;
@@ -202,7 +199,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
                 "the frontend {value:?} is not supported: expected docker/dockerfile, whose syntax is built in"
             ));
         }
-        "source-date-epoch" => drop(order.args.insert("SOURCE_DATE_EPOCH".to_owned(), value)),
+        "source-date-epoch" => default_argument(order, "SOURCE_DATE_EPOCH", value),
         // Information about the client. `cmdline` is the line of `# syntax=`, which was checked above.
         "frontend.caps" | "cmdline" | "localhost" => {}
         // Puts even a single platform's image into an index.
@@ -217,6 +214,11 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
         _ => return Err(format!("the frontend attribute {key:?} is not supported")),
     }
     Ok(())
+}
+
+/// Sets the build argument that an attribute stands for. A given argument wins, in whichever order the two arrive.
+fn default_argument(order: &mut BuildRequestBody, name: &str, value: String) {
+    order.args.entry(name.to_owned()).or_insert(value);
 }
 
 /// Sets a limit of `RUN` steps; 0 or an empty value means no limit.
@@ -438,13 +440,15 @@ mod tests {
     }
 
     #[test]
-    fn hostname_argument_wins_over_the_attribute() {
-        let mut given = [("hostname", "attribute"), ("build-arg:BUILDKIT_SANDBOX_HOSTNAME", "argument")];
-        for _ in 0..2 {
-            let attributes = given.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            let build = parse_frontend_attributes(attributes, &FrontendInputs::new()).unwrap();
-            assert_eq!(build.order.args["BUILDKIT_SANDBOX_HOSTNAME"], "argument");
-            given.reverse();
+    fn build_argument_wins_over_its_attribute() {
+        for (attribute, name) in [("hostname", "BUILDKIT_SANDBOX_HOSTNAME"), ("source-date-epoch", "SOURCE_DATE_EPOCH")]
+        {
+            let mut given = [(attribute.to_owned(), "1".to_owned()), (format!("build-arg:{name}"), "2".to_owned())];
+            for _ in 0..2 {
+                let build = parse_frontend_attributes(given.clone(), &FrontendInputs::new()).unwrap();
+                assert_eq!(build.order.args[name], "2");
+                given.reverse();
+            }
         }
     }
 }
