@@ -314,7 +314,8 @@ fn watch_applies_the_action_of_each_rule() {
     );
     let log = std::fs::File::create(host.path().join("watch.log")).unwrap();
     let mut watch = host.command(support::HOIST).args(["watch"]).stderr(log).spawn().unwrap();
-    let said = |what: &str| std::fs::read_to_string(host.path().join("watch.log")).unwrap().contains(what);
+    let said =
+        |what: &str| support::observed(std::fs::read_to_string(host.path().join("watch.log")).unwrap()).contains(what);
     assert!(support::wait_until(|| said("Watching  enabled")));
     let read = |file: &str| host.hoist(&["compose", "exec", "-T", "app", "cat", file]).stdout;
     let started = || host.hoist(&["inspect", "-f", "{{.State.StartedAt}}", "w-app-1"]).stdout;

@@ -147,7 +147,7 @@ fn crash_during_a_copy_leaves_no_partial_volume() {
     let mut command = host.command(HOIST);
     let mut client =
         command.args(["migrate", "-y", "many"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    assert!(wait_until(|| fs::read_dir(&volumes).unwrap().count() > 0));
+    assert!(wait_until(|| crate::support::observed(fs::read_dir(&volumes).unwrap().count()) > 0));
     host.kill_daemon();
     client.wait().unwrap();
     host.start_daemon();

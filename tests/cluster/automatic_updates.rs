@@ -1,9 +1,9 @@
 //! What the leader changes by itself: images with `x-hoist-update`, and replicas with `x-hoist-scale`.
 
 use crate::support::{
-    cluster::until,
     lab_registry::{LabRegistry, REGISTRY},
     shop::ShopLab,
+    wait_until,
     webhook::Webhook,
 };
 
@@ -31,7 +31,7 @@ fn a_service_takes_the_newest_matching_tag_once_it_is_old_enough() {
     shop.up(&following("1.27.0", "{tags: '~1.27', min_age: 1h, action: apply}")).ok();
     let manifests = registry.downloads("manifests").len();
     let checks = || registry.count("HEAD /v2/web/manifests/1.27.1");
-    assert!(until(|| checks() > 0));
+    assert!(wait_until(|| checks() > 0));
     assert_eq!(shop.m1(RELEASE).ok(), "1.27.0");
     assert_eq!(registry.downloads("manifests").len(), manifests, "a check downloads no manifest");
 
@@ -59,7 +59,7 @@ fn a_newer_image_is_announced_and_a_broken_one_is_rolled_back() {
 
     shop.up(&following("stable", "{action: apply}")).ok();
     assert!(
-        until(|| hook.titles("/ops").contains(&"service shop_web was rolled back".to_owned())),
+        wait_until(|| hook.titles("/ops").contains(&"service shop_web was rolled back".to_owned())),
         "{:?}",
         hook.titles("/ops")
     );

@@ -5,10 +5,10 @@ use std::{fs, path::Path};
 use crate::support::lab::TestLab;
 use crate::support::{
     CommandOutput, HOIST, TestHost,
-    cluster::until,
     disk::TestDisk,
     postgres, run,
     shop::{DATABASE_YAML, ShopLab},
+    wait_until,
     webhook::Webhook,
 };
 
@@ -53,7 +53,7 @@ fn busy_databases_restore(host: &TestHost) {
     host.write("compose.yaml", BUSY_DATABASES_YAML);
     shell(host, "hoist up -d; hoist backup target add offsite $PWD/offsite").ok();
     let is_busy = "hoist compose exec -T db sh -ec 'test -s $PGDATA/rows.db-wal; psql -Atc \"select count(*) > 20 from pgbench_history\"'";
-    assert!(until(|| shell(host, is_busy).stdout == "t\n"), "{}", shell(host, "hoist compose logs").stdout);
+    assert!(wait_until(|| shell(host, is_busy).stdout == "t\n"), "{}", shell(host, "hoist compose logs").stdout);
     for _ in 0..std::env::var("HOIST_BACKUP_ROUNDS").map_or(2, |rounds| rounds.parse().unwrap()) {
         shell(host, "hoist backup run shop_data; hoist backup restore shop_data --as copy").ok();
         let checked = host.hoist(&[
@@ -209,10 +209,10 @@ fn a_service_can_be_stopped_for_its_backup() {
     );
     let is_open = || shell(&host, "hoist compose exec -T db cat /data/note").stdout == "open\n";
     shell(&host, "hoist backup target add offsite $PWD/offsite; hoist up -d --wait").ok();
-    assert!(until(is_open));
+    assert!(wait_until(is_open));
     shell(&host, "hoist backup run shop_data; hoist backup restore shop_data --as copy").ok();
     assert_eq!(shell(&host, "hoist run --rm -v copy:/data busybox cat /data/note").ok(), "closed\n");
-    assert!(until(is_open));
+    assert!(wait_until(is_open));
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn labels_of_a_plain_volume_choose_its_target() {
     );
     shell(&host, "for name in near far; do hoist backup target add $name $PWD/$name; done").ok();
     shell(&host, "hoist volume create --label hoist.backup.to=far plain").ok();
-    assert!(until(|| shell(&host, "hoist backup run plain").code == 0));
+    assert!(wait_until(|| shell(&host, "hoist backup run plain").code == 0));
     assert_eq!(shell(&host, "hoist backup ls --format '{{.Volume}} {{.Target}}'").ok(), "plain far\n");
 }
 
@@ -233,7 +233,9 @@ fn containers_thaw_if_the_daemon_dies_during_a_backup() {
     // Files that have just changed are read again while the container is frozen.
     shell(&host, "hoist compose exec -T db dd if=/dev/urandom of=/data/large bs=1M count=64").ok();
     shell(&host, "hoist compose exec -d db sh -c 'while :; do echo >>/data/large; sleep 0.01; done'").ok();
-    let size = |host: &TestHost| fs::metadata(host.data_root().join("volumes/shop_data/_data/large")).unwrap().len();
+    let size = |host: &TestHost| {
+        crate::support::observed(fs::metadata(host.data_root().join("volumes/shop_data/_data/large")).unwrap().len())
+    };
     let daemon = host.daemon_pid();
     let script = format!(
         "timeout 100 sh -c 'while hoist backup run shop_data; do :; done' >/dev/null 2>&1 &
@@ -241,7 +243,7 @@ fn containers_thaw_if_the_daemon_dies_during_a_backup() {
     );
     shell(&host, &script).ok();
     let before = size(&host);
-    assert!(until(|| size(&host) > before + 5));
+    assert!(wait_until(|| size(&host) > before + 5));
     host.kill_daemon();
     host.start_daemon();
 }
@@ -289,7 +291,7 @@ fn a_scheduled_backup_that_fails_is_reported_and_removes_nothing() {
     shop.up(&scheduled("* * * * *")).ok();
     assert_eq!(shop.m1("service ps -q shop_db").ok(), task, "a new schedule restarts nothing");
     // It may take a minute until the schedule is due.
-    assert!((0..2).any(|_| until(|| !webhook.titles("/ops").is_empty())));
+    assert!((0..2).any(|_| wait_until(|| !webhook.titles("/ops").is_empty())));
     assert!(
         webhook.titles("/ops")[0].contains("backup of volume shop_data has failed"),
         "{:?}",
@@ -303,7 +305,7 @@ fn a_scheduled_backup_that_fails_is_reported_and_removes_nothing() {
     assert!(why.contains("wrong password"), "{why}");
     assert_eq!(shop.m1("backup ls -q").ok(), first);
     shop.m1("backup run shop_data").ok();
-    assert!(until(|| webhook.titles("/ops").len() == 2));
+    assert!(wait_until(|| webhook.titles("/ops").len() == 2));
     assert!(metrics().contains("hoist_backup_problem{volume=\"shop_data\"} 0"));
     assert_eq!(shop.rows(), rows);
 }
@@ -314,7 +316,7 @@ fn an_archive_is_imported_whole_or_not_at_all() {
     host.busybox();
     let fill = "head -c 300000 /dev/urandom >a; ln a b; ln -s /etc c; mkdir d; chown 7:8 a .; chmod 750 .; touch /tmp/filled; exec sleep 1000";
     shell(&host, &format!("hoist run -d --init --name user -v data:/data -w /data busybox sh -c '{fill}'")).ok();
-    assert!(until(|| host.hoist(&["exec", "user", "test", "-e", "/tmp/filled"]).code == 0));
+    assert!(wait_until(|| host.hoist(&["exec", "user", "test", "-e", "/tmp/filled"]).code == 0));
     shell(&host, "hoist volume export data >data.tar; gzip <data.tar | hoist volume import copy").ok();
     let describe = |volume: &str| {
         shell(

@@ -14,7 +14,7 @@ use std::{
 use hoist_simulation::linear::{self, RegisterAction, RegisterOperation};
 use serde_json::Value;
 
-use crate::support::{self, cluster::until, lab::TestLab};
+use crate::support::{self, lab::TestLab, wait_until};
 
 const MANAGER_NODES: [&str; 3] = ["m1", "m2", "m3"];
 const ALL_NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
@@ -188,7 +188,7 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
     (0..REGISTER_COUNT).for_each(|register| create(&format!("register{register}"), "0"));
     create("stays", "4");
     create("goes", "3");
-    assert!(until(|| running(&lab, "stays").len() == 4 && running(&lab, "goes").len() == 3));
+    assert!(wait_until(|| running(&lab, "stays").len() == 4 && running(&lab, "goes").len() == 3));
 
     let socket = |node: &str| {
         let host = lab.hoist(&["context", "inspect", &format!("lab-{node}"), "-f", "{{.Endpoints.docker.Host}}"]).ok();
@@ -213,7 +213,7 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         let faults = scope.spawn(|| break_things(&lab, seed));
         // In the middle of the faults, a service is removed.
         thread::sleep(FAULT_DURATION / 3);
-        assert!(until(|| MANAGER_NODES.iter().any(|node| lab.on(node, &["service", "rm", "goes"]).code == 0)));
+        assert!(wait_until(|| MANAGER_NODES.iter().any(|node| lab.on(node, &["service", "rm", "goes"]).code == 0)));
         faults.join().unwrap()
     });
     clients.goes_on.store(false, Ordering::Relaxed);
@@ -226,7 +226,7 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         let able = lines.lines().filter(|line| line.ends_with("Leader") || line.ends_with("Reachable")).count();
         lines.lines().filter(|line| line.starts_with("Ready")).count() == ALL_NODES.len() && able == MANAGER_NODES.len()
     };
-    assert!(until(ready), "{told}: not all nodes are back:\n{}", lab.on("m1", &["node", "ls"]).stdout);
+    assert!(wait_until(ready), "{told}: not all nodes are back:\n{}", lab.on("m1", &["node", "ls"]).stdout);
     let is_change = |operation: &&RegisterOperation| !matches!(operation.action, RegisterAction::Read(_));
     for register in 0..REGISTER_COUNT {
         MANAGER_NODES.iter().for_each(|node| clients.read(9, register, node));
@@ -240,7 +240,7 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
     for node in MANAGER_NODES {
         // A manager that is still catching up marks its answers as stale. The first one that is not must be complete.
         let mut answer = None;
-        let is_current = until(|| {
+        let is_current = wait_until(|| {
             answer = clients.ask(node, "GET", "/configs", None).filter(|(status, _)| *status == 200);
             answer.is_some()
         });
@@ -253,7 +253,7 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         assert!(lost.is_empty(), "{told}: {node} has lost {lost:?}");
     }
     let mut found = (Vec::new(), Vec::new());
-    let settled = until(|| {
+    let settled = wait_until(|| {
         found = (running(&lab, "stays"), running(&lab, "goes"));
         found.0.len() == 4 && found.1.is_empty()
     });

@@ -3,10 +3,10 @@
 use std::fs;
 
 use crate::support::{
-    cluster::until,
     lab_registry::{LabRegistry, REGISTRY},
     run,
     shop::ShopLab,
+    wait_until,
 };
 
 const LAYER_BYTES: usize = 6 << 20;
@@ -68,7 +68,7 @@ fn downloads_survive_the_loss_of_the_fetcher_a_middle_node_or_the_leader() {
         let flags = "--mode global --constraint node.role==worker --init --stop-grace-period 0s";
         shop.m1(&format!("service create -d --name all {flags} {REGISTRY}/{role} sleep 1000")).ok();
         let mut sources = [const { None }; WORKERS.len()];
-        assert!(until(|| {
+        assert!(wait_until(|| {
             sources = WORKERS.map(|node| source_of(&shop, node));
             sources.iter().all(Option::is_some)
         }));
@@ -89,8 +89,8 @@ fn downloads_survive_the_loss_of_the_fetcher_a_middle_node_or_the_leader() {
         // The victim may ask the registry, as it resumes its download before it has found the leader again.
         shop.lab(&["start", victim]).ok();
         WORKERS.iter().for_each(|node| wait_until_running(&shop, node));
-        assert!(until(|| shop.m1("service rm all").code == 0));
-        assert!(until(|| WORKERS.iter().all(|node| shop.at(node, "ps -q").ok().is_empty())));
+        assert!(wait_until(|| shop.m1("service rm all").code == 0));
+        assert!(wait_until(|| WORKERS.iter().all(|node| shop.at(node, "ps -q").ok().is_empty())));
     }
 }
 
@@ -122,7 +122,7 @@ fn a_waiting_job_has_its_image_before_it_starts_and_a_starting_one_shows_its_dow
     let first = shop.m1(&format!("{submit} busybox sleep 1000")).ok();
     registry.publish(&shop, "app:early", "1", 0);
     let second = shop.m1(&format!("{submit} {REGISTRY}/app:early true")).ok();
-    assert!(until(|| shop.at("w1", &format!("image inspect {REGISTRY}/app:early")).code == 0));
+    assert!(wait_until(|| shop.at("w1", &format!("image inspect {REGISTRY}/app:early")).code == 0));
     assert_eq!(shop.m1(&format!("job show --format '{{{{.State}}}}' {second}")).ok().to_lowercase(), "pending\n");
     shop.m1(&format!("job cancel {first}")).ok();
     shop.m1(&format!("job wait {second}")).ok();

@@ -1,9 +1,6 @@
 //! Images in a cluster: an image that was built or loaded on one node runs on every other node, without a registry.
 
-use crate::support::{
-    self,
-    cluster::{TestCluster, until},
-};
+use crate::support::{self, cluster::TestCluster, wait_until};
 
 #[test]
 fn image_built_on_one_node_runs_on_all_nodes() {
@@ -37,7 +34,11 @@ services:
     assert!(built.starts_with("sha256:"), "{built}");
     for host in &cluster.hosts {
         let container = || host.hoist(&["ps", "-q", "-f", "label=com.docker.compose.service=web"]).ok();
-        assert!(until(|| container().lines().count() == 1), "{}", second.hoist(&["service", "ps", "shop_web"]).stdout);
+        assert!(
+            wait_until(|| container().lines().count() == 1),
+            "{}",
+            second.hoist(&["service", "ps", "shop_web"]).stdout
+        );
         assert_eq!(host.hoist(&["exec", container().trim(), "cat", "/made"]).ok(), "made here\n");
         assert_eq!(id(host), built, "the very image");
     }
@@ -56,7 +57,7 @@ services:
             let container = host.hoist(&["ps", "-q", "-f", "label=com.docker.compose.service=web"]).ok();
             host.hoist(&["exec", container.trim(), "cat", "/made"]).stdout
         };
-        assert!(until(|| made() == "made anew\n"), "{}", made());
+        assert!(wait_until(|| made() == "made anew\n"), "{}", made());
     }
     second.hoist(&["compose", "-f", "app/compose.yaml", "down"]).ok();
 }
@@ -71,11 +72,11 @@ fn service_uses_the_local_image_of_its_manager() {
     let create =
         ["service", "create", "--name", "far", "--constraint", "node.role==worker", "--stop-grace-period", "0s"];
     cluster.hosts[0].hoist(&[&create[..], &["busybox", "sleep", "600"]].concat()).ok();
-    assert!(until(|| cluster.hosts[1].hoist(&["ps", "-q"]).ok().lines().count() == 1));
+    assert!(wait_until(|| cluster.hosts[1].hoist(&["ps", "-q"]).ok().lines().count() == 1));
     // If no node has the image, the registry's error is reported as before.
     let missing =
         ["service", "create", "-d", "--name", "none", "--restart-condition", "none", "nowhere.invalid/none:1"];
     cluster.hosts[0].hoist(&missing).ok();
     let why = || cluster.hosts[0].hoist(&["service", "ps", "--no-trunc", "--format", "{{.Error}}", "none"]).stdout;
-    assert!(until(|| why().contains("nowhere.invalid")), "{}", why());
+    assert!(wait_until(|| why().contains("nowhere.invalid")), "{}", why());
 }

@@ -3,9 +3,9 @@
 use std::fs;
 
 use crate::support::{
-    cluster::until,
     lab::TestLab,
     shop::{DATABASE_YAML, ShopLab},
+    wait_until,
 };
 
 const SECRET_PROJECT_YAML: &str = "
@@ -32,7 +32,7 @@ fn a_disconnected_node_keeps_its_database_and_its_job() {
     let script = "sh -c 'echo run >>/lab/runs; until test -e /lab/end; do sleep 0.1; done'";
     shop.m1("node update --availability pause m1").ok();
     shop.m1(&format!("job submit --name j -v $PWD:/lab busybox {script}")).ok();
-    assert!(until(|| shop.path().join("runs").exists()));
+    assert!(wait_until(|| shop.path().join("runs").exists()));
     shop.m1("node update --availability active m1").ok();
 
     shop.lab(&["cut", "w1"]).ok();
@@ -42,7 +42,7 @@ fn a_disconnected_node_keeps_its_database_and_its_job() {
 
     shop.write("end", "");
     // The result also survives a restart of the daemon before it is reported.
-    assert!(until(|| !shop.at("w1", "ps").ok().contains("job-1")));
+    assert!(wait_until(|| !shop.at("w1", "ps").ok().contains("job-1")));
     shop.lab(&["stop", "w1"]).ok();
     shop.lab(&["start", "w1"]).ok();
     shop.lab(&["heal"]).ok();
@@ -69,7 +69,7 @@ fn an_exclusive_task_waits_until_its_node_is_removed_which_then_stops_it() {
     shop.m1("node update --availability active w2").ok();
 
     shop.lab(&["cut", "w1"]).ok();
-    assert!(until(|| shop.nodes_of("stateless") == ["w2"]));
+    assert!(wait_until(|| shop.nodes_of("stateless") == ["w2"]));
     shop.wait_for("m1", "service ps --no-trunc single", "must not run twice, and may still be running on node w1");
     assert_eq!(shop.nodes_of("single"), [""; 0]);
     shop.m1("node rm w1").ok();
@@ -77,7 +77,7 @@ fn an_exclusive_task_waits_until_its_node_is_removed_which_then_stops_it() {
 
     shop.lab(&["heal"]).ok();
     shop.wait_for("w1", "info -f '{{.Swarm.LocalNodeState}} {{.Swarm.Error}}'", "it was removed");
-    assert!(until(|| shop.at("w1", "ps -q").ok().is_empty()));
+    assert!(wait_until(|| shop.at("w1", "ps -q").ok().is_empty()));
 }
 
 #[test]
@@ -86,18 +86,18 @@ fn secrets_return_after_a_reboot_without_managers() {
     shop.write("password", "hunter2");
     shop.up(SECRET_PROJECT_YAML).ok();
     let saved = shop.path().join("d/lab/lab/w1/agent/secrets");
-    assert!(until(|| saved.exists() && has_secret(&shop, "w1")));
+    assert!(wait_until(|| saved.exists() && has_secret(&shop, "w1")));
     assert_eq!(shop.shell("m1", "grep -rlE 'hunter2|aHVudGVyMg' d").stdout, "", "the secret is readable on a disk");
 
     shop.lab(&["kill", "m1"]).ok();
     reboot(&shop, "w1");
-    assert!(until(|| has_secret(&shop, "w1")), "{}", shop.at("w1", "ps -a").stdout);
+    assert!(wait_until(|| has_secret(&shop, "w1")), "{}", shop.at("w1", "ps -a").stdout);
     shop.lab(&["start", "m1"]).ok();
-    assert!(until(|| has_secret(&shop, "m1")));
+    assert!(wait_until(|| has_secret(&shop, "m1")));
     shop.m1("swarm update --autolock").ok();
-    assert!(until(|| !saved.exists()));
+    assert!(wait_until(|| !saved.exists()));
     reboot(&shop, "w1");
-    assert!(until(|| has_secret(&shop, "w1")));
+    assert!(wait_until(|| has_secret(&shop, "w1")));
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn secrets_return_after_the_reboot_of_a_standalone_machine() {
     shop.up(&SECRET_PROJECT_YAML.replace(", deploy: {mode: global}", "")).ok();
     let id = shop.m1("ps -q").ok();
     reboot(&shop, "m1");
-    assert!(until(|| has_secret(&shop, "m1")), "{}", shop.m1("ps -a").stdout);
+    assert!(wait_until(|| has_secret(&shop, "m1")), "{}", shop.m1("ps -a").stdout);
     assert_eq!(shop.m1("ps -q").ok(), id);
 }
 

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use crate::support::disk::TestDisk;
 use crate::support::{
     self,
-    cluster::{TestCluster, address, until},
+    cluster::{TestCluster, address},
+    wait_until,
 };
 
 #[test]
@@ -34,7 +35,7 @@ fn a_worker_and_a_manager_join() {
     }
     assert_eq!(cluster.leader(2), Some(0));
     let info = || cluster.hosts[1].hoist(&["info", "-f", "{{json .Swarm.RemoteManagers}}"]).stdout;
-    assert!(until(|| info().contains(&address(0)) && info().contains(&address(2))), "{}", info());
+    assert!(wait_until(|| info().contains(&address(0)) && info().contains(&address(2))), "{}", info());
 }
 
 #[test]
@@ -84,10 +85,10 @@ fn remaining_managers_continue_after_the_leader_is_killed() {
     label(&cluster.hosts[0], "before=1", &node);
 
     cluster.hosts[0].kill_daemon();
-    assert!(until(|| matches!(cluster.leader(1), Some(1 | 2))), "{:?}", cluster.nodes(1));
+    assert!(wait_until(|| matches!(cluster.leader(1), Some(1 | 2))), "{:?}", cluster.nodes(1));
     label(&cluster.hosts[1], "during=1", &node);
     let labels = |at: usize| cluster.hosts[at].hoist(&["node", "inspect", "-f", "{{json .Spec.Labels}}", &node]).stdout;
-    assert!(until(|| labels(2).trim() == r#"{"before":"1","during":"1"}"#), "{}", labels(2));
+    assert!(wait_until(|| labels(2).trim() == r#"{"before":"1","during":"1"}"#), "{}", labels(2));
 
     // The killed manager catches up.
     cluster.hosts[0].start_daemon();
@@ -112,13 +113,13 @@ fn roles_change_and_nodes_leave() {
     cluster.wait_for(1, 3, 2);
     cluster.hosts[1].hoist(&["node", "demote", &second]).ok();
     cluster.wait_for(0, 3, 1);
-    assert!(until(|| cluster.hosts[1].hoist(&["node", "ls"]).stderr.contains("not a swarm manager")));
+    assert!(wait_until(|| cluster.hosts[1].hoist(&["node", "ls"]).stderr.contains("not a swarm manager")));
 
     let third = cluster.node_id(2);
     let there = cluster.hosts[0].hoist(&["node", "rm", &third]).fails(1);
     assert!(there.contains("is not down"), "{there}");
     cluster.hosts[2].hoist(&["swarm", "leave"]).ok();
-    assert!(until(|| cluster.nodes(0).iter().any(|line| line.starts_with(&format!("{third} Down")))));
+    assert!(wait_until(|| cluster.nodes(0).iter().any(|line| line.starts_with(&format!("{third} Down")))));
     cluster.hosts[0].hoist(&["node", "rm", &third]).ok();
     assert_eq!(cluster.nodes(0).len(), 2);
     // The machine can come back as a new node.
@@ -156,7 +157,7 @@ fn node_that_left_while_partitioned_rejoins_with_a_new_id() {
     let now = cluster.node_id(1);
     assert_ne!(now, before);
     let told = |id: &str, status: &str| cluster.nodes(0).iter().any(|line| *line == format!("{id} {status}"));
-    assert!(until(|| told(&now, "Ready") && told(&before, "Down")), "{:?}", cluster.nodes(0));
+    assert!(wait_until(|| told(&now, "Ready") && told(&before, "Down")), "{:?}", cluster.nodes(0));
     // Each node uses the other one's new key.
     cluster.hosts[0].hoist(&["network", "create", "-d", "overlay", "--opt", "encrypted", "--attachable", "safe"]).ok();
     for host in &cluster.hosts {
@@ -164,7 +165,7 @@ fn node_that_left_while_partitioned_rejoins_with_a_new_id() {
     }
     cluster.hosts[1].hoist(&["run", "-d", "--name", "far", "--network", "safe", "busybox", "sleep", "600"]).ok();
     let ping = ["run", "--rm", "--network", "safe", "busybox", "ping", "-c", "1", "-W", "2", "far"];
-    assert!(until(|| cluster.hosts[0].hoist(&ping).code == 0), "{}", cluster.hosts[0].hoist(&ping).stderr);
+    assert!(wait_until(|| cluster.hosts[0].hoist(&ping).code == 0), "{}", cluster.hosts[0].hoist(&ping).stderr);
     cluster.hosts[0].hoist(&["node", "rm", &before]).ok();
     assert_eq!(cluster.nodes(0).len(), 2);
 }
@@ -184,7 +185,7 @@ fn root_ca_rotates_while_the_cluster_runs() {
         cluster.hosts[0].hoist(&["node", "inspect", "-f", "{{.Description.TLSInfo.TrustRoot}}", &id]).stdout
     };
     cluster.wait_for(0, 2, 1);
-    assert!(until(|| (0..2).all(|at| trust(at).trim() == next.trim())), "{}\n{}", trust(0), trust(1));
+    assert!(wait_until(|| (0..2).all(|at| trust(at).trim() == next.trim())), "{}\n{}", trust(0), trust(1));
 }
 
 #[test]
@@ -201,14 +202,14 @@ fn short_lived_certificates_are_renewed_while_the_cluster_runs() {
         done.ok()
     };
     let (began, first) = (Instant::now(), [serial(&cluster, 0), serial(&cluster, 1)]);
-    assert!(until(|| (0..2).all(|at| serial(&cluster, at) != first[at])), "not renewed: {first:?}");
+    assert!(wait_until(|| (0..2).all(|at| serial(&cluster, at) != first[at])), "not renewed: {first:?}");
     // Once the first certificates have expired, connections that were opened with them still work, and so do new ones.
     std::thread::sleep(Duration::from_secs(65).saturating_sub(began.elapsed()));
     let create = ["service", "create", "--name", "web", "--mode", "global", "--stop-grace-period", "0s"];
     cluster.hosts[0].hoist(&[&create[..], &["busybox", "sh", "-c", "hostname; exec sleep 600"]].concat()).ok();
     cluster.hosts[1].restart_with(&[]);
     cluster.wait_for(0, 2, 1);
-    assert!(until(|| cluster.hosts[0].hoist(&["service", "logs", "web"]).stdout.lines().count() == 2));
+    assert!(wait_until(|| cluster.hosts[0].hoist(&["service", "logs", "web"]).stdout.lines().count() == 2));
 }
 
 #[test]
@@ -292,7 +293,7 @@ fn a_manager_whose_disk_was_full_for_long_catches_up() {
         let told = cluster.hosts[2].hoist(&["config", "ls", "--format", "{{.Name}}"]);
         told.stderr.is_empty() && told.stdout == "last\n"
     };
-    assert!(until(knows), "{}", cluster.hosts[2].hoist(&["config", "ls"]).stderr);
+    assert!(wait_until(knows), "{}", cluster.hosts[2].hoist(&["config", "ls"]).stderr);
     cluster.wait_for(2, 3, 3);
 }
 
@@ -308,14 +309,18 @@ fn force_new_cluster_recovers_from_a_single_manager() {
     cluster.wait_for(1, 3, 2);
     // `hoist info` shows where a manager's log ends, which decides which one to recover from.
     let end = |at: usize| cluster.hosts[at].hoist(&["info", "-f", "{{.Swarm.Log.Term}} {{.Swarm.Log.Index}}"]).ok();
-    assert!(until(|| end(0) == end(1)), "{} {}", end(0), end(1));
+    assert!(wait_until(|| end(0) == end(1)), "{} {}", end(0), end(1));
     assert!(cluster.hosts[1].hoist(&["info"]).ok().contains("  Log: ends at term "));
     cluster.hosts[0].kill_daemon();
     cluster.hosts[1].hoist(&["swarm", "init", "--force-new-cluster"]).ok();
     let label = cluster.hosts[1].hoist(&["node", "inspect", "-f", "{{.Spec.Labels.kept}}", &worker]).ok();
     assert_eq!(label.trim(), "1");
     // The worker finds the remaining manager.
-    assert!(until(|| cluster.nodes(1).iter().any(|line| *line == format!("{worker} Ready"))), "{:?}", cluster.nodes(1));
+    assert!(
+        wait_until(|| cluster.nodes(1).iter().any(|line| *line == format!("{worker} Ready"))),
+        "{:?}",
+        cluster.nodes(1)
+    );
 }
 
 #[test]
@@ -344,7 +349,7 @@ fn a_task_is_reached_from_a_manager_wherever_it_runs() {
     assert!(copied.symlink_metadata().is_ok());
 
     manager.hoist(&["service", "rm", "far"]).ok();
-    assert!(until(|| worker.hoist(&["ps", "-aq"]).ok().is_empty()), "no container runs on without its service");
+    assert!(wait_until(|| worker.hoist(&["ps", "-aq"]).ok().is_empty()), "no container runs on without its service");
 
     // The same holds for a compose project, whose files exist only on the manager.
     manager.write("key", "s3cret");
@@ -370,20 +375,20 @@ volumes: {data: {}}
     assert_eq!(manager.hoist(&["ps", "-q"]).ok(), "", "what belongs together is on the worker");
     let listed = manager.hoist(&["compose", "ps", "--format", "{{.Name}} {{.State}}"]).ok();
     assert_eq!(listed, "far-aside-1 running\nfar-store-1 running\nfar-web-1 running\n");
-    assert!(until(|| manager.hoist(&["compose", "logs", "--no-log-prefix", "web"]).ok() == "s3cret\n"));
+    assert!(wait_until(|| manager.hoist(&["compose", "logs", "--no-log-prefix", "web"]).ok() == "s3cret\n"));
     manager.hoist(&["compose", "exec", "-T", "web", "touch", "/data/mark"]).ok();
     manager.hoist(&["compose", "exec", "-T", "store", "ls", "/data/mark"]).ok();
     assert_eq!(manager.hoist(&["compose", "exec", "-T", "aside", "cat", "/etc/hostname"]).ok(), "web\n");
     assert!(manager.hoist(&["compose", "images"]).ok().contains("far-web-1"));
     manager.hoist(&["compose", "restart", "store"]).ok();
     manager.hoist(&["compose", "kill", "store"]).ok();
-    assert!(until(|| !manager.hoist(&["compose", "ps"]).ok().contains("far-store-1")));
+    assert!(wait_until(|| !manager.hoist(&["compose", "ps"]).ok().contains("far-store-1")));
     manager.hoist(&["down", "-v"]).ok();
 
     manager.hoist(&[&create[..], &command[..]].concat()).ok();
     assert!(!worker.hoist(&["ps", "-q"]).ok().is_empty());
     worker.hoist(&["swarm", "leave"]).ok();
-    assert!(until(|| worker.hoist(&["ps", "-aq"]).ok().is_empty()), "who leaves takes nothing along");
+    assert!(wait_until(|| worker.hoist(&["ps", "-aq"]).ok().is_empty()), "who leaves takes nothing along");
 }
 
 #[test]
@@ -398,7 +403,7 @@ fn locked_manager_needs_the_unlock_key() {
     host.hoist(&create).ok();
     let dir = host.path().join("data/cluster");
     let locked = |name: &str| std::fs::read(dir.join(name)).unwrap().starts_with(b"hoist-locked-1\n");
-    assert!(until(|| locked("node.key") && locked("key")));
+    assert!(wait_until(|| locked("node.key") && locked("key")));
     let mode =
         |name: &str| std::os::unix::fs::PermissionsExt::mode(&dir.join(name).metadata().unwrap().permissions()) & 0o777;
     assert_eq!((mode("node.key"), mode("key")), (0o600, 0o600));
@@ -417,7 +422,9 @@ fn locked_manager_needs_the_unlock_key() {
     assert!(wrong.contains("invalid key"), "{wrong}");
     assert!(host.hoist(&["swarm", "leave"]).fails(1).contains("needs to be unlocked"));
     unlock(host, &key).ok();
-    assert!(until(|| host.hoist(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"]).stdout.trim() == "one 1/1"));
+    assert!(wait_until(
+        || host.hoist(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"]).stdout.trim() == "one 1/1"
+    ));
     assert!(unlock(host, &key).fails(1).contains("not locked"));
 
     // Rotate the key, then turn the lock off.
@@ -425,9 +432,9 @@ fn locked_manager_needs_the_unlock_key() {
     let before = node_key();
     host.hoist(&["swarm", "unlock-key", "--rotate", "-q"]).ok();
     assert_ne!(host.hoist(&["swarm", "unlock-key", "-q"]).ok().trim(), key);
-    assert!(until(|| node_key() != before));
+    assert!(wait_until(|| node_key() != before));
     host.hoist(&["swarm", "update", "--autolock=false"]).ok();
-    assert!(until(|| !locked("node.key") && !locked("key")));
+    assert!(wait_until(|| !locked("node.key") && !locked("key")));
     cluster.hosts[0].kill_daemon();
     cluster.hosts[0].start_daemon();
     cluster.wait_for(0, 1, 1);
@@ -435,7 +442,7 @@ fn locked_manager_needs_the_unlock_key() {
     // A node without its key can still leave, and the next cluster is independent of it.
     let host = &cluster.hosts[0];
     host.hoist(&["swarm", "update", "--autolock=true"]).ok();
-    assert!(until(|| locked("node.key") && locked("key")));
+    assert!(wait_until(|| locked("node.key") && locked("key")));
     cluster.hosts[0].kill_daemon();
     cluster.hosts[0].start_daemon();
     cluster.hosts[0].hoist(&["swarm", "leave", "--force"]).ok();
@@ -483,9 +490,9 @@ fn cluster_is_restored_from_a_snapshot() {
 
     // The worker finds the new manager, and its containers have kept running.
     let worker_is_back = || cluster.nodes(0).iter().filter(|line| line.contains(" Ready")).count() == 2;
-    assert!(until(worker_is_back), "{:?}", cluster.nodes(0));
+    assert!(wait_until(worker_is_back), "{:?}", cluster.nodes(0));
     let services = || manager.hoist(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"]).stdout;
-    assert!(until(|| services().trim() == "one 1/1"), "{}", services());
+    assert!(wait_until(|| services().trim() == "one 1/1"), "{}", services());
     assert_eq!(worker.hoist(&["ps", "-q"]).ok(), container);
     manager.hoist(&["service", "update", "--env-add", "AGAIN=1", "one"]).ok();
     assert_ne!(worker.hoist(&["ps", "-q"]).ok(), container);

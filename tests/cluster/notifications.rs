@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use crate::support::{TestHost, cluster::until, shop::ShopLab, wait_until, webhook::Webhook};
+use crate::support::{TestHost, shop::ShopLab, wait_until, webhook::Webhook};
 
 #[test]
 fn a_crash_loop_sends_two_messages_and_a_change_of_leader_loses_none() {
@@ -47,7 +47,7 @@ fn each_format_is_delivered_and_addresses_stay_secret() {
         shop.m1(&format!("notify add {format} {}/{format}-hunter2 {flags}", hook.url)).ok();
     }
     shop.m1("notify test json slack ntfy").ok();
-    assert!(until(|| !hook.bodies("/beat").is_empty()));
+    assert!(wait_until(|| !hook.bodies("/beat").is_empty()));
     assert!(hook.bodies("/slack-hunter2")[0].contains("\"mrkdwn\":false"));
     assert!(hook.bodies("/ntfy-hunter2")[0].starts_with(&hook.titles("/json-hunter2")[0].replace("json", "ntfy")));
 
@@ -86,7 +86,7 @@ fn a_blocked_port_and_dropped_large_packets_are_found() {
     drop_on_worker("udp dport 4789 udp length gt 1300 drop");
     shop.wait_for("w1", "system check", "large packets to containers on 10.213.0.1 are dropped");
     drop_on_worker("udp dport 4789 accept");
-    assert!(until(|| hook.titles("/ops").last().is_some_and(|title| title.starts_with("Resolved: the network"))));
+    assert!(wait_until(|| hook.titles("/ops").last().is_some_and(|title| title.starts_with("Resolved: the network"))));
 }
 
 #[test]

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{
-    self,
-    cluster::{TestCluster, until},
-};
+use crate::support::{self, cluster::TestCluster, wait_until};
 
 /// Creates a manager and a worker that have the image.
 pub(super) fn two() -> TestCluster {
@@ -25,7 +22,7 @@ pub(super) fn container(cluster: &TestCluster, at: usize, service: &str) -> Stri
     let mut found = String::new();
     let filter = format!("label=hoist.service.name={service}");
     assert!(
-        until(|| {
+        wait_until(|| {
             found = cluster.hosts[at].hoist(&["ps", "-q", "-f", &filter]).ok().trim().to_owned();
             !found.is_empty()
         }),
@@ -75,7 +72,7 @@ services:
         .map(|(at, service)| container(&cluster, at, service).chars().take(12).collect())
         .collect();
     let mut answers = BTreeSet::new();
-    let both = until(|| {
+    let both = wait_until(|| {
         answers.insert(inside("nc -w 2 web 80 </dev/null").stdout.trim().to_owned());
         web.iter().all(|id| answers.contains(id))
     });
@@ -87,12 +84,12 @@ services:
 
     // Without a virtual address, the name resolves to the task's address.
     let db: String = container(&cluster, 1, "shop_db").chars().take(12).collect();
-    assert!(until(|| inside("nc -w 2 db 80 </dev/null").stdout.trim() == db), "{}", inside("nslookup db").stdout);
+    assert!(wait_until(|| inside("nc -w 2 db 80 </dev/null").stdout.trim() == db), "{}", inside("nslookup db").stdout);
 
     // A removed task no longer gets requests.
     manager.hoist(&["service", "scale", "shop_web=1"]).ok();
     let left = |at: usize| cluster.hosts[at].hoist(&["ps", "-q", "-f", "label=hoist.service.name=shop_web"]).ok();
-    assert!(until(|| (left(0) + &left(1)).lines().count() == 1));
+    assert!(wait_until(|| (left(0) + &left(1)).lines().count() == 1));
     let left: String = (left(0) + &left(1)).trim().chars().take(12).collect();
     for _ in 0..8 {
         assert_eq!(inside("nc -w 2 web 80 </dev/null").stdout.trim(), left);
@@ -103,7 +100,7 @@ services:
         let links = cluster.hosts[at].other("ip", &["-br", "link"]).stdout;
         !links.contains("hsv-") && cluster.hosts[at].hoist(&["network", "ls", "-q", "-f", "name=shop"]).ok().is_empty()
     };
-    assert!(until(|| gone(0) && gone(1)), "nothing of it is left on either machine");
+    assert!(wait_until(|| gone(0) && gone(1)), "nothing of it is left on either machine");
 }
 
 #[test]
@@ -117,7 +114,7 @@ fn manually_created_overlay_network_keeps_its_allocations() {
     let shown = |what: &str| manager.hoist(&["network", "inspect", "-f", what, "wide"]).ok().trim().to_owned();
     assert_eq!(shown("{{.Id}} {{.Driver}} {{.Scope}} {{.Labels.a}}"), format!("{id} overlay swarm b"));
     assert!(
-        until(|| shown("{{json .IPAM.Config}}").contains("\"Gateway\":\"10.9.0.1\"")),
+        wait_until(|| shown("{{json .IPAM.Config}}").contains("\"Gateway\":\"10.9.0.1\"")),
         "{}",
         shown("{{json .IPAM}}")
     );
@@ -144,7 +141,7 @@ fn manually_created_overlay_network_keeps_its_allocations() {
     let held = manager.hoist(&["network", "rm", "wide"]).fails(1);
     assert!(held.contains("network wide is in use by service one"), "{held}");
     manager.hoist(&["service", "rm", "one"]).ok();
-    assert!(until(|| manager.hoist(&["network", "rm", "wide"]).code == 0));
+    assert!(wait_until(|| manager.hoist(&["network", "rm", "wide"]).code == 0));
 }
 
 #[test]
@@ -182,7 +179,7 @@ services:
         [(0, &near, "far", &far), (1, &far, "near", &near)].into_iter().all(|(at, from, name, to)| {
             [name.to_owned(), format!("tasks.{name}")].iter().all(|name| {
                 let ask = format!("nc -w 2 {name} 80 </dev/null");
-                until(|| {
+                wait_until(|| {
                     let answer = cluster.hosts[at].hoist(&["exec", from, "sh", "-c", &ask]).stdout;
                     answer.trim() == to.get(..12).unwrap()
                 })
@@ -215,8 +212,8 @@ services:
 
     manager.hoist(&["down"]).ok();
     let gone = |at: usize| !cluster.hosts[at].other("ip", &["-br", "link"]).stdout.contains("hsv-");
-    assert!(until(|| manager.hoist(&["network", "rm", "open"]).code == 0));
-    assert!(until(|| gone(0) && gone(1)), "nothing of it is left on either machine");
+    assert!(wait_until(|| manager.hoist(&["network", "rm", "open"]).code == 0));
+    assert!(wait_until(|| gone(0) && gone(1)), "nothing of it is left on either machine");
 }
 
 #[test]
@@ -257,7 +254,7 @@ fn standalone_containers_attach_to_overlay_networks() {
     let held = manager.hoist(&["network", "rm", "open"]).fails(1);
     assert!(held.contains("in use by container far, container fixed") || held.contains("container fixed"), "{held}");
     worker.hoist(&["rm", "-f", "far", "fixed"]).ok();
-    assert!(until(|| manager.hoist(&["network", "rm", "open"]).code == 0));
+    assert!(wait_until(|| manager.hoist(&["network", "rm", "open"]).code == 0));
 }
 
 #[test]
@@ -277,7 +274,7 @@ fn published_port_is_reachable_on_every_node() {
     };
     for (at, to) in [(0, "127.0.0.1"), (0, "10.77.0.2"), (1, "127.0.0.1"), (1, "10.77.0.1")] {
         let mut answers = BTreeSet::new();
-        let all = until(|| {
+        let all = wait_until(|| {
             answers.insert(call(at, to));
             both.is_subset(&answers)
         });
@@ -289,19 +286,19 @@ fn published_port_is_reachable_on_every_node() {
     // A node without a task forwards requests to those that have one.
     manager.hoist(&["service", "scale", "web=1"]).ok();
     let left = |at: usize| cluster.hosts[at].hoist(&["ps", "-q", "-f", "label=hoist.service.name=web"]).ok();
-    assert!(until(|| (left(0) + &left(1)).lines().count() == 1));
+    assert!(wait_until(|| (left(0) + &left(1)).lines().count() == 1));
     let left: String = (left(0) + &left(1)).trim().chars().take(12).collect();
     for at in [0, 1] {
-        assert!(until(|| call(at, "127.0.0.1") == left), "{}", call(at, "127.0.0.1"));
+        assert!(wait_until(|| call(at, "127.0.0.1") == left), "{}", call(at, "127.0.0.1"));
     }
     // A port is assigned if none is specified.
     manager.hoist(&["service", "update", "--publish-rm", "80", "--publish-add", "81", "web"]).ok();
     let port = manager.hoist(&["service", "inspect", "-f", "{{(index .Endpoint.Ports 0).PublishedPort}}", "web"]).ok();
     assert_eq!(port.trim(), "30000");
-    assert!(until(|| call(0, "127.0.0.1").is_empty() && call(1, "127.0.0.1").is_empty()), "8080 is closed again");
+    assert!(wait_until(|| call(0, "127.0.0.1").is_empty() && call(1, "127.0.0.1").is_empty()), "8080 is closed again");
     manager.hoist(&["service", "rm", "web"]).ok();
     let gone = |at: usize| cluster.hosts[at].other("ip", &["rule"]).stdout.matches("fwmark").count() == 0;
-    assert!(until(|| gone(0) && gone(1)), "{}", cluster.hosts[1].other("ip", &["rule"]).stdout);
+    assert!(wait_until(|| gone(0) && gone(1)), "{}", cluster.hosts[1].other("ip", &["rule"]).stdout);
 }
 
 /// Creates a cluster of two nodes with IPv4 and IPv6, and a third host as an external client.
@@ -326,17 +323,17 @@ fn is_called_by_both_families(cluster: &TestCluster) {
         cluster.hosts[at].other("curl", &words).stdout
     };
     for to in ["10.77.0.1", "10.77.0.2", "[fd00:77::1]", "[fd00:77::2]"] {
-        assert!(until(|| call(2, to) == "404"), "{to} answers {}", call(2, to));
+        assert!(wait_until(|| call(2, to) == "404"), "{to} answers {}", call(2, to));
     }
     for to in ["127.0.0.1", "[::1]"] {
-        assert!(until(|| (0..2).all(|at| call(at, to) == "404")), "{to} answers {}, {}", call(0, to), call(1, to));
+        assert!(wait_until(|| (0..2).all(|at| call(at, to) == "404")), "{to} answers {}, {}", call(0, to), call(1, to));
     }
     let log = || {
         let told = manager.hoist(&["service", "logs", "web"]);
         told.stdout + &told.stderr
     };
     let seen = |address: &str| log().contains(address);
-    assert!(until(|| seen("[fd00:77::3]:") && seen("10.77.0.3]:")), "the caller is seen: {}", log());
+    assert!(wait_until(|| seen("[fd00:77::3]:") && seen("10.77.0.3]:")), "the caller is seen: {}", log());
 }
 
 #[test]
@@ -390,7 +387,7 @@ fn published_port_works_over_ipv6_and_preserves_client_address() {
         let words = ["-g", "-s", "-o", "/dev/null", "-m", "3", "-w", "%{http_code}", &url];
         let answer = || cluster.hosts[2].other("curl", &words).stdout;
         let wanted = if to == "10.77.0.1" { "000" } else { "404" };
-        assert!(until(|| answer() == wanted), "{to}: {}", answer());
+        assert!(wait_until(|| answer() == wanted), "{to}: {}", answer());
     }
 }
 
@@ -411,11 +408,11 @@ fn ingress_network_can_be_created_manually_and_encrypted() {
     let early = ["service", "create", "-d", "--name", "early", "-p", "8082:80", "busybox", "httpd", "-f", "-p", "80"];
     manager.hoist(&early).ok();
     let state = || manager.hoist(&["service", "ps", "--format", "{{.CurrentState}} {{.Error}}", "early"]).stdout;
-    assert!(until(|| state().starts_with("New")), "{}", state());
+    assert!(wait_until(|| state().starts_with("New")), "{}", state());
 
     let create = ["network", "create", "-d", "overlay", "--ingress", "--ipv6", "--opt", "encrypted", "mine"];
     manager.hoist(&create).ok();
-    assert!(until(|| state().starts_with("Running")), "{}", state());
+    assert!(wait_until(|| state().starts_with("Running")), "{}", state());
     is_called_by_both_families(&cluster);
     for at in 0..2 {
         let all = cluster.hosts[at].other("bridge", &["fdb", "show"]).stdout;
@@ -424,9 +421,9 @@ fn ingress_network_can_be_created_manually_and_encrypted() {
     let held = manager.hoist(&["network", "rm", "mine"]).fails(1);
     assert!(held.contains("in use by service early, service web"), "{held}");
     manager.hoist(&["service", "rm", "web", "early", "quiet"]).ok();
-    assert!(until(|| manager.hoist(&["network", "rm", "mine"]).code == 0));
+    assert!(wait_until(|| manager.hoist(&["network", "rm", "mine"]).code == 0));
     let gone = |at: usize| !cluster.hosts[at].other("ip", &["-br", "link"]).stdout.contains("hsv-");
-    assert!(until(|| gone(0) && gone(1)), "nothing of it is left on either machine");
+    assert!(wait_until(|| gone(0) && gone(1)), "nothing of it is left on either machine");
 }
 
 /// Calls a port repeatedly from a host until it is stopped; returns the number of calls, and the failed ones.
@@ -509,7 +506,7 @@ fn no_request_fails_during_service_update_and_leader_loss() {
     std::thread::sleep(std::time::Duration::from_secs(1));
     cluster.hosts[0].kill_daemon();
     let state = || cluster.hosts[1].hoist(&["service", "inspect", "-f", "{{.UpdateStatus.State}}", "web"]).stdout;
-    let done = until(|| state().trim() == "completed");
+    let done = wait_until(|| state().trim() == "completed");
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     for caller in callers {
         let (calls, failed) = caller.join().unwrap();
@@ -529,7 +526,7 @@ fn task_is_not_stopped_while_a_slow_node_still_routes_to_it() {
     let serve = "mkdir /www && hostname >/www/index.html && exec httpd -f -p 80 -h /www";
     manager.hoist(&[&create[..], &["--constraint", "node.role==manager", "busybox", "sh", "-c", serve]].concat()).ok();
     let mut tasks = std::collections::BTreeSet::new();
-    assert!(until(|| {
+    assert!(wait_until(|| {
         tasks.insert(worker.get("http://127.0.0.1:8080/"));
         tasks.len() == 2
     }));
@@ -542,7 +539,7 @@ fn task_is_not_stopped_while_a_slow_node_still_routes_to_it() {
     std::thread::sleep(std::time::Duration::from_secs(1));
     signal("-CONT");
     scaled.ok();
-    let stopped = until(|| manager.hoist(&["ps", "-q"]).ok().lines().count() == 1);
+    let stopped = wait_until(|| manager.hoist(&["ps", "-q"]).ok().lines().count() == 1);
 
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     let (calls, failed) = caller.join().unwrap();
@@ -566,9 +563,9 @@ fn no_request_fails_while_a_daemon_starts() {
         while :; do wget -qO /dev/null "$to"; done"#;
     create("client", &[], script);
     let client = container(&cluster, 1, "client");
-    assert!(until(|| cluster.hosts[1].hoist(&["logs", &client]).stdout == "hello\n"));
+    assert!(wait_until(|| cluster.hosts[1].hoist(&["logs", &client]).stdout == "hello\n"));
     let answers = |at: usize| cluster.hosts[at].other("curl", &["-sm2", "127.0.0.1:8080"]).stdout == "hello\n";
-    assert!(until(|| answers(0) && answers(1)));
+    assert!(wait_until(|| answers(0) && answers(1)));
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let callers = [0, 1].map(|at| caller(&cluster.hosts[at], "127.0.0.1:8080", stop.clone()));
     for at in [1, 0] {

@@ -1,6 +1,6 @@
 //! `x-hoist-probe`: health checks that need nothing in the image.
 
-use crate::support::{cluster::until, shop::ShopLab};
+use crate::support::{shop::ShopLab, wait_until};
 
 #[test]
 fn an_image_without_a_shell_is_probed_by_http_tcp_and_grpc() {
@@ -54,12 +54,12 @@ fn a_replica_that_is_not_ready_gets_no_traffic_and_keeps_running() {
         let ask = "for i in 1 2 3 4 5 6; do curl -s -m 2 http://10.213.0.1:8080/name || echo failed; done | sort -u";
         shop.shell("m1", ask).ok()
     };
-    assert!(until(|| names().lines().count() == 2 && !names().contains("failed")), "{}", names());
+    assert!(wait_until(|| names().lines().count() == 2 && !names().contains("failed")), "{}", names());
     let first = shop.m1("compose exec -T --index 1 web cat /www/name").ok();
     shop.m1("compose exec -T --index 2 web rm /www/ready").ok();
-    assert!(until(|| names() == first), "{}", names());
+    assert!(wait_until(|| names() == first), "{}", names());
     assert_eq!(shop.m1("compose exec -T --index 2 web sh -c 'touch /www/ready; wc -l </www/starts'").ok(), "1\n");
-    assert!(until(|| names().lines().count() == 2), "{}", names());
+    assert!(wait_until(|| names().lines().count() == 2), "{}", names());
 }
 
 #[test]

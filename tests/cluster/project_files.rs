@@ -4,9 +4,9 @@ use std::fs;
 
 use crate::support::{
     CommandOutput, HOIST,
-    cluster::until,
     lab_registry::{LabRegistry, REGISTRY},
     shop::ShopLab,
+    wait_until,
 };
 
 const WITH_FILES: &str = "
@@ -67,7 +67,7 @@ fn files_of_a_laptop_reach_every_node_and_a_change_replaces_only_their_users() {
     // The laptop is not needed after a reboot, and a prune leaves what a rollback needs.
     shop.lab(&["kill", "w1"]).ok();
     shop.lab(&["start", "w1"]).ok();
-    assert!(until(|| read_on(&shop, "w1", "/etc/app.conf") == "two "));
+    assert!(wait_until(|| read_on(&shop, "w1", "/etc/app.conf") == "two "));
     for node in ["m1", "w1", "w2"] {
         shop.at(node, "system prune -af").ok();
     }

@@ -1,6 +1,6 @@
 //! Releases that fail, rollbacks, and what is kept of earlier releases.
 
-use crate::support::{cluster::until, shop::ShopLab};
+use crate::support::{shop::ShopLab, wait_until};
 
 const INSPECT_UPDATE_STATE: &str = "service inspect -f {{.UpdateStatus.State}} shop_web";
 
@@ -47,7 +47,10 @@ secrets: {release: {file: release}}
     };
     let images = ["0", "1", "2", "3"].map(release);
     for node in ["m1", "w1"] {
-        assert!(until(|| shop.at(node, &format!("image inspect {}", images[0])).code != 0), "{node} keeps release 0");
+        assert!(
+            wait_until(|| shop.at(node, &format!("image inspect {}", images[0])).code != 0),
+            "{node} keeps release 0"
+        );
         shop.at(node, "system prune -af").ok();
     }
     shop.m1("service rollback -q shop_web").ok();
@@ -94,7 +97,7 @@ fn a_paused_update_keeps_the_earlier_release_running() {
     let sleeping = || shop.shell("m1", "hoist ps --no-trunc --format '{{.ID}} {{.Command}}' | grep sleep").stdout;
     let before = sleeping();
     shop.m1(&format!("kill {}", before.split(' ').next().unwrap())).ok();
-    assert!(until(|| ![before.as_str(), ""].contains(&sleeping().as_str())));
+    assert!(wait_until(|| ![before.as_str(), ""].contains(&sleeping().as_str())));
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn docker(host: &TestHost, args: &[&str]) -> support::CommandOutput {
 }
 
 /// Waits until the output of a command contains a text.
-fn until(host: &TestHost, args: &[&str], wanted: &str) -> String {
+fn wait_for_output(host: &TestHost, args: &[&str], wanted: &str) -> String {
     let mut last = String::new();
     let seen = wait_until(|| {
         last = docker(host, args).ok();
@@ -77,7 +77,7 @@ fn docker_cli_creates_updates_and_removes_a_service() {
     );
     let id = made.ok();
     assert!(docker(&host, &["service", "ls"]).ok().contains("2/2"));
-    let logs = until(&host, &["service", "logs", "--raw", "web"], "web-2 2 s3cret s3cret");
+    let logs = wait_for_output(&host, &["service", "logs", "--raw", "web"], "web-2 2 s3cret s3cret");
     assert!(logs.contains("web-1 1 s3cret s3cret"), "{logs}");
     assert!(docker(&host, &["service", "logs", "web"]).ok().contains("web.1."));
     assert_eq!(docker(&host, &["service", "inspect", "-f", "{{.Spec.Mode.Replicated.Replicas}}", "web"]).ok(), "2\n");
@@ -89,7 +89,7 @@ fn docker_cli_creates_updates_and_removes_a_service() {
     docker(&host, &["service", "rollback", "--quiet", "web"]).ok();
     assert!(!docker(&host, &["service", "inspect", "web"]).ok().split("PreviousSpec").next().unwrap().contains("MORE"));
     docker(&host, &["service", "scale", "-d", "web=1"]).ok();
-    until(&host, &["service", "ls"], "1/1");
+    wait_for_output(&host, &["service", "ls"], "1/1");
 
     let stale = host.other(
         "curl",
@@ -121,7 +121,7 @@ fn docker_cli_creates_updates_and_removes_a_service() {
     assert!(docker(&host, &["service", "inspect", "-f", "{{.Spec.Name}}", id.trim()]).ok().contains('_'));
     docker(&host, &["service", "rm", id.trim()]).ok();
     docker(&host, &["network", "rm", "wide"]).ok();
-    until(&host, &["service", "ls", "--format", "[{{.Name}}]"], "");
+    wait_for_output(&host, &["service", "ls", "--format", "[{{.Name}}]"], "");
     assert!(wait_until(|| host.hoist(&["ps", "-aq"]).ok().is_empty()), "containers are left");
 }
 
@@ -162,7 +162,7 @@ fn failed_update_is_rolled_back_and_reported() {
         ])
         .ok();
     assert_eq!(state, "rollback_completed [sleep 1000]\n");
-    until(&host, &["service", "ls"], "2/2");
+    wait_for_output(&host, &["service", "ls"], "2/2");
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn jobs_complete_and_unschedulable_tasks_report_the_reason() {
     ])
     .ok();
     let reason = "no suitable node (1 node lacks 97.66TiB of free memory)";
-    let why = until(&host, &["service", "ps", "--no-trunc", "big"], reason);
+    let why = wait_for_output(&host, &["service", "ps", "--no-trunc", "big"], reason);
     assert!(why.contains("Pending"), "{why}");
     let explained = host.hoist(&["explain", "big.1"]).ok();
     assert!(explained.contains("not assigned to a node") && explained.contains("lacks"), "{explained}");
@@ -241,12 +241,12 @@ fn updating_a_secret_triggers_a_rolling_update_of_its_services() {
         "cat /conf; echo; exec sleep 1000",
     ])
     .ok();
-    until(&host, &["service", "logs", "--raw", "web"], "secret is one in slot 1");
+    wait_for_output(&host, &["service", "logs", "--raw", "web"], "secret is one in slot 1");
     // The config contains a secret, so it is not on the disk.
     let container = host.hoist(&["ps", "-q"]).ok();
     assert!(host.hoist(&["exec", container.trim(), "mount"]).ok().contains(" on /conf type tmpfs"));
     host.hoist(&["secret", "update", "-q", "key", "two"]).ok();
-    until(&host, &["service", "logs", "--raw", "web"], "secret is two in slot 1");
+    wait_for_output(&host, &["service", "logs", "--raw", "web"], "secret is two in slot 1");
     // The old content is kept for a rollback.
     host.hoist(&["service", "rollback", "-q", "web"]).ok();
     assert!(wait_until(|| host.hoist(&["service", "logs", "--raw", "web"]).ok().matches("secret is one").count() == 2));
@@ -264,7 +264,7 @@ fn a_stack_is_deployed_changed_and_removed() {
     );
     let said = host.hoist(&["stack", "deploy", "-c", "compose.yaml", "--resolve-image", "never", "shop"]).ok();
     assert!(said.contains("Creating service shop_web"), "{said}");
-    until(&host, &["service", "ls"], "2/2");
+    wait_for_output(&host, &["service", "ls"], "2/2");
     let stacks = host.hoist(&["stack", "ls"]).ok();
     assert!(stacks.contains("shop") && stacks.contains('2'), "{stacks}");
     assert!(docker(&host, &["stack", "services", "shop"]).ok().contains("shop_other"));

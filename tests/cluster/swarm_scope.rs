@@ -2,7 +2,7 @@
 
 use crate::{
     overlay::{container, two},
-    support::cluster::until,
+    support::wait_until,
 };
 
 #[test]
@@ -35,5 +35,5 @@ networks: {lan: {external: true}}",
     assert!(run(0, "network rm lan").fails(1).contains("in use by service s_web"));
     run(0, "stack rm --detach=false s").ok();
     run(0, "network rm lan").ok();
-    assert!(until(|| [manager, worker].iter().all(|host| host.hoist(&["network", "inspect", "lan"]).code == 1)));
+    assert!(wait_until(|| [manager, worker].iter().all(|host| host.hoist(&["network", "inspect", "lan"]).code == 1)));
 }

@@ -6,7 +6,8 @@
 
 use crate::support::{
     HOIST, TestHost,
-    cluster::{TestCluster, address, until},
+    cluster::{TestCluster, address},
+    wait_until,
 };
 
 /// The newest version of the cluster's protocol.
@@ -64,7 +65,7 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     cluster.hosts.iter().for_each(TestHost::busybox);
     let create = ["service", "create", "--name", "web", "--mode", "global", "--stop-grace-period", "0s"];
     cluster.hosts[0].hoist(&[&create[..], &["busybox", "sleep", "600"]].concat()).ok();
-    assert!(until(|| running(&cluster.hosts[0], "web") == 4));
+    assert!(wait_until(|| running(&cluster.hosts[0], "web") == 4));
     let before = containers(&cluster, "web");
     assert_eq!(before.len(), 4);
     // Builds that only know the first version do not report it.
@@ -80,7 +81,7 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
         for other in 0..3 {
             let read =
                 || cluster.hosts[other].hoist(&["node", "inspect", "-f", "{{.Spec.Labels.round}}", &node]).stdout;
-            assert!(until(|| read().trim() == at.to_string()), "host {other} reads {:?}", read());
+            assert!(wait_until(|| read().trim() == at.to_string()), "host {other} reads {:?}", read());
         }
         // Create and remove tasks under leaders of both versions.
         let (name, count) = (format!("job{at}"), "3");
@@ -90,16 +91,16 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
             let states = ["service", "ps", "--format", "{{.CurrentState}}", &name];
             cluster.hosts[at].hoist(&states).stdout.lines().filter(|line| line.starts_with("Complete")).count()
         };
-        assert!(until(|| done() == 3), "{}", cluster.hosts[at].hoist(&["service", "ps", &name]).stdout);
+        assert!(wait_until(|| done() == 3), "{}", cluster.hosts[at].hoist(&["service", "ps", &name]).stdout);
         if at < 2 {
             assert_eq!(agreed(&cluster.hosts[at]), version, "a manager of the older program is there");
         }
     }
-    assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == NEWEST)), "{}", agreed(&cluster.hosts[0]));
+    assert!(wait_until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == NEWEST)), "{}", agreed(&cluster.hosts[0]));
     assert_eq!(containers(&cluster, "web"), before, "the upgrade has stopped a task");
     // The worker still runs the older binary, and works as before.
     cluster.hosts[0].hoist(&["service", "update", "-d", "--env-add", "A=1", "--force", "web"]).ok();
-    assert!(until(|| running(&cluster.hosts[0], "web") == 4 && containers(&cluster, "web").len() == 4));
+    assert!(wait_until(|| running(&cluster.hosts[0], "web") == 4 && containers(&cluster, "web").len() == 4));
     let after = containers(&cluster, "web");
     assert!(after.iter().all(|container| !before.contains(container)), "the update reached all: {after:?}");
 
@@ -118,7 +119,7 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     cluster.hosts[3].replace_daemon(HOIST, &[]);
     cluster.wait_for(0, 4, 3);
     assert_eq!(containers(&cluster, "web"), after, "no container has noticed");
-    assert!(until(|| cluster.hosts[1].hoist(&["node", "promote", &worker]).code == 0));
+    assert!(wait_until(|| cluster.hosts[1].hoist(&["node", "promote", &worker]).code == 0));
     cluster.wait_for(0, 4, 4);
 }
 
@@ -128,7 +129,7 @@ fn older_binary_refuses_state_that_it_cannot_read() {
     cluster.init(&[]);
     cluster.join(1, "manager");
     (0..2).for_each(|at| cluster.wait_for(at, 2, 2));
-    assert!(until(|| agreed(&cluster.hosts[1]) == NEWEST));
+    assert!(wait_until(|| agreed(&cluster.hosts[1]) == NEWEST));
     let (program, flags) = (HOIST, ["--cluster-protocol", "1"]);
     let host = &mut cluster.hosts[1];
     host.kill_daemon();
@@ -157,7 +158,7 @@ fn older_binary_refuses_state_that_it_cannot_read() {
     );
     kept.hosts[0].replace_daemon(HOIST, &[]);
     kept.wait_for(0, 1, 1);
-    assert!(until(|| agreed(&kept.hosts[0]) == NEWEST));
+    assert!(wait_until(|| agreed(&kept.hosts[0]) == NEWEST));
     let wrong = kept.hosts[0].try_start_daemon_with(HOIST, &["--cluster-protocol", "99"]).unwrap_err();
     assert!(
         wrong.contains("invalid value \"99\" for --cluster-protocol")

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, thread};
 
-use crate::support::{cluster::until, disk::TestDisk, postgres, shop::ShopLab};
+use crate::support::{disk::TestDisk, postgres, shop::ShopLab, wait_until};
 
 /// Counts in its volume, and notes each number outside of it afterwards. It takes `stop_grace_period` to stop.
 const COUNTER_YAML: &str = "
@@ -49,7 +49,11 @@ fn volumes_of(shop: &ShopLab, node: &str) -> PathBuf {
 }
 
 fn trace(shop: &ShopLab, name: &str) -> Vec<String> {
-    fs::read_to_string(shop.path().join("trace").join(name)).unwrap_or_default().lines().map(Into::into).collect()
+    crate::support::observed(fs::read_to_string(shop.path().join("trace").join(name)))
+        .unwrap_or_default()
+        .lines()
+        .map(Into::into)
+        .collect()
 }
 
 /// Starts a project on `w1`.
@@ -68,7 +72,7 @@ fn add_ballast(shop: &ShopLab, megabytes: u32) {
 fn wait_for_more_rows(shop: &ShopLab) {
     let before = trace(shop, "acknowledged").len();
     assert!(
-        until(|| trace(shop, "acknowledged").len() > before + 5),
+        wait_until(|| trace(shop, "acknowledged").len() > before + 5),
         "{:#?}",
         shop.m1("service ps --no-trunc shop_db")
     );
@@ -81,7 +85,7 @@ fn only_copy(shop: &ShopLab) -> &'static str {
         ["w1", "w2"].into_iter().filter(|node| volumes_of(shop, node).join("shop_data").exists()).collect::<Vec<_>>()
     };
     assert!(
-        until(|| holders().len() == 1 && shop.nodes_of("shop_db") == holders()),
+        wait_until(|| holders().len() == 1 && shop.nodes_of("shop_db") == holders()),
         "{:?}: {:#?}",
         holders(),
         shop.m1("service ps --no-trunc shop_db")
@@ -118,14 +122,14 @@ volumes: {data: {x-hoist-move: on-drain}}
     start(&shop, file);
     let query = |text: &str| shop.m1(&format!("compose exec -T db psql -Atc '{text}'")).stdout;
     assert!(
-        until(|| query("select count(*) > 20 from pgbench_history") == "t\n"),
+        wait_until(|| query("select count(*) > 20 from pgbench_history") == "t\n"),
         "{}",
         shop.m1("compose logs").stdout
     );
     wait_for_more_rows(&shop);
 
     shop.m1("node update --availability drain w1").ok();
-    assert!(until(|| shop.nodes_of("shop_db") == ["w2"]), "{:#?}", shop.m1("service ps --no-trunc shop_db"));
+    assert!(wait_until(|| shop.nodes_of("shop_db") == ["w2"]), "{:#?}", shop.m1("service ps --no-trunc shop_db"));
     wait_for_more_rows(&shop);
     let (acknowledged, stored) = (trace(&shop, "acknowledged"), query("select id from rows"));
     assert_eq!(acknowledged.iter().find(|id| !stored.lines().any(|line| line == *id)), None);
@@ -133,7 +137,7 @@ volumes: {data: {x-hoist-move: on-drain}}
         query("select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)"),
         "t\n"
     );
-    assert!(until(|| shop.at("w1", "volume ls -q").ok().is_empty()));
+    assert!(wait_until(|| shop.at("w1", "volume ls -q").ok().is_empty()));
 }
 
 #[test]
@@ -164,7 +168,7 @@ volumes: {data: {}, other: {}}
     assert!(shop.m1("volume move shop_data w1").fails(1).contains("there already"));
 
     assert_eq!(shop.m1("volume move shop_data w2").ok(), "Moved to w2\n");
-    assert!(until(|| trace(&shop, "counts").len() == 3), "{:#?}", shop.m1("service ps --no-trunc shop_db"));
+    assert!(wait_until(|| trace(&shop, "counts").len() == 3), "{:#?}", shop.m1("service ps --no-trunc shop_db"));
     let counts = trace(&shop, "counts");
     assert!(counts[1] == counts[2] && counts[1] != "0", "{counts:?}");
     let compare = format!("rsync -aHAXScni --delete {source}/.replaced/*-shop_other/_data/ {target}/shop_other/_data/");
@@ -173,7 +177,7 @@ volumes: {data: {}, other: {}}
     assert!(shop.at("w1", "system df --format '{{.Type}} {{.TotalCount}}'").ok().ends_with("Replaced Volumes 2\n"));
 
     shop.m1("volume move shop_other w1").ok();
-    assert!(until(|| trace(&shop, "counts").len() == 5));
+    assert!(wait_until(|| trace(&shop, "counts").len() == 5));
     assert_eq!((&trace(&shop, "counts")[3], shop.node_of("shop_db").as_str()), (&trace(&shop, "counts")[4], "w1"));
 }
 
@@ -195,7 +199,7 @@ fn survives_the_loss_of(managers: usize, victim: impl Fn(&ShopLab, &str, &str) -
             );
             let shop = &shop;
             scope.spawn(move || shop.shell("m1", &command));
-            assert!(until(|| progress().contains(state)), "{}", progress());
+            assert!(wait_until(|| progress().contains(state)), "{}", progress());
             shop.lab(&["kill", &victim]).ok();
             shop.lab(&["heal"]).ok();
             shop.lab(&["start", &victim]).ok();
@@ -203,7 +207,7 @@ fn survives_the_loss_of(managers: usize, victim: impl Fn(&ShopLab, &str, &str) -
     }
     let to = if only_copy(&shop) == "w1" { "w2" } else { "w1" };
     assert!(
-        until(|| shop.m1(&format!("volume move shop_data {to}")).code == 0),
+        wait_until(|| shop.m1(&format!("volume move shop_data {to}")).code == 0),
         "{:#?}",
         shop.m1(&format!("volume move shop_data {to}"))
     );
@@ -254,7 +258,10 @@ fn a_volume_stays_if_the_target_is_full_or_has_one_of_its_name() {
     assert!(why.contains("stays where it was"), "{why}");
     assert_eq!(only_copy(&shop), "w1");
     fs::remove_file(filler).unwrap();
-    assert!(until(|| fs::read_dir(volumes_of(&shop, "w2")).unwrap().count() == 0), "the partial copy is removed");
+    assert!(
+        wait_until(|| crate::support::observed(fs::read_dir(volumes_of(&shop, "w2")).unwrap().count()) == 0),
+        "the partial copy is removed"
+    );
 
     shop.at("w2", "volume create shop_data").ok();
     fs::write(volumes_of(&shop, "w2").join("shop_data/_data/own"), "text").unwrap();

@@ -5,11 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    TestHost,
-    cluster::{TestCluster, until},
-    run, wait_until,
-};
+use crate::support::{TestHost, cluster::TestCluster, run, wait_until};
 
 /// Creates a directory with two device nodes, and returns settings for a daemon with them. Tests write the measured
 /// values to that directory.
@@ -58,7 +54,7 @@ fn device_usage_is_measured_and_accounted_to_its_users() {
     let job = ["job", "submit", "--gpus", "1", "--grace", "1s", "busybox", "sleep", "1000"];
     assert_eq!(host.hoist(&job).ok(), "1\n");
     let container = || host.hoist(&["ps", "-q", "--no-trunc", "--filter", "label=hoist.job.number=1"]).ok();
-    assert!(until(|| !container().is_empty()));
+    assert!(wait_until(|| !container().is_empty()));
     let pid = host.hoist(&["inspect", "-f", "{{.State.Pid}}", container().trim()]).ok();
     let figures = json!({
         "utilisation": 25, "memory-used": "3g", "power": 200, "temperature": 61, "clock": 1400,
@@ -66,7 +62,7 @@ fn device_usage_is_measured_and_accounted_to_its_users() {
     });
     measure(dir.path(), 0, &figures);
     let expected = "0|25%|3GiB / 16GiB|200W|61C|held|job 1 of root";
-    assert!(until(|| top(host)[0] == expected), "{:?}", top(host));
+    assert!(wait_until(|| top(host)[0] == expected), "{:?}", top(host));
     // The process is shown with its container and user.
     let text = host.hoist(&["gpu", "top", "--no-stream"]).ok();
     let process = text.lines().last().unwrap();
@@ -95,7 +91,7 @@ fn device_usage_is_measured_and_accounted_to_its_users() {
         let one: Value = serde_json::from_str(&host.hoist(&["device", "inspect", "lab.example/gpu=0"]).ok()).unwrap();
         one[0]["Holders"][0]["Use"]["MeasuredMillis"].as_u64().unwrap_or(0)
     };
-    assert!(until(|| measured() > 12_000), "{}", measured());
+    assert!(wait_until(|| measured() > 12_000), "{}", measured());
     assert!(
         host.get("http://127.0.0.1:9323/metrics")
             .contains("hoist_container_device_energy_joules_total{container=\"job-1"),
@@ -125,11 +121,11 @@ fn job_moves_off_a_faulty_device_and_the_device_recovers() {
     cluster.add_with(&["--config-file", &file]).busybox();
     let host = &cluster.hosts[0];
     host.hoist(&["job", "submit", "--gpus", "1", "--grace", "1s", "busybox", "sleep", "1000"]).ok();
-    assert!(until(|| top(host)[0].ends_with("|held|job 1 of root")), "{:?}", top(host));
+    assert!(wait_until(|| top(host)[0].ends_with("|held|job 1 of root")), "{:?}", top(host));
     std::fs::write(dir.path().join("0.health"), "fan stands still\n").unwrap();
-    assert!(until(|| top(host)[1].ends_with("|held|job 1 of root")), "{:?}", top(host));
+    assert!(wait_until(|| top(host)[1].ends_with("|held|job 1 of root")), "{:?}", top(host));
     // The first container may still be exiting.
-    assert!(until(|| top(host)[0] == "0||16GiB|||faulty: fan stands still|"), "{:?}", top(host));
+    assert!(wait_until(|| top(host)[0] == "0||16GiB|||faulty: fan stands still|"), "{:?}", top(host));
     let show = host.hoist(&["job", "show", "1", "--format", "{{.State}} {{.Attempts}}"]).ok();
     assert_eq!(show, "running 2\n");
     // Nobody gets the device, not even by an explicit request.
@@ -137,7 +133,7 @@ fn job_moves_off_a_faulty_device_and_the_device_recovers() {
     assert!(told.contains("0 is set aside: fan stands still") || told.contains("held by"), "{told}");
     // The device is used again once it has been healthy for a while.
     std::fs::remove_file(dir.path().join("0.health")).unwrap();
-    assert!(until(|| top(host)[0].contains("|free|")), "{:?}", top(host));
+    assert!(wait_until(|| top(host)[0].contains("|free|")), "{:?}", top(host));
     // A command can also drain a device; its current user keeps it.
     host.hoist(&["gpu", "drain", "--reason", "to be cleaned", "lab.example/gpu=1"]).ok();
     assert_eq!(top(host)[1], "1||16GiB|||set aside: to be cleaned|job 1 of root");
@@ -162,7 +158,7 @@ fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
         let format = ["gpu", "ls", "--format", "{{.Node}} {{.Device}} {{.Utilisation}} {{.State}}"];
         manager.hoist(&[&format[..], flags].concat()).ok()
     };
-    assert!(until(|| list(&[]).contains("80%")), "{}", list(&[]));
+    assert!(wait_until(|| list(&[]).contains("80%")), "{}", list(&[]));
     assert_eq!(list(&[]).lines().count(), 4, "{}", list(&[]));
     // A worker lists only its own devices, and prints a note about that.
     let own = worker.hoist(&["gpu", "ls", "-q"]);
@@ -177,19 +173,19 @@ fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
         let all = manager.hoist(&["gpu", "top", "--no-stream", "--format", "{{.Holders}}"]).ok();
         all.lines().filter(|line| line.starts_with("train.")).count()
     };
-    assert!(until(|| both() == 3), "{}", list(&[]));
+    assert!(wait_until(|| both() == 3), "{}", list(&[]));
     assert!(held(manager) >= 1);
     let place = usize::from(!top(manager)[0].contains("|held|train."));
     std::fs::write(dirs[0].path().join(format!("{place}.health")), "XID 79").unwrap();
     let local = || manager.hoist(&["device", "ls", "--format", "{{.State}}: {{.Holders}}"]).ok();
     let moved = || local().lines().nth(place).is_some_and(|line| line == "set aside: XID 79: ");
-    assert!(until(|| moved() && both() == 3), "{}\n{}", local(), list(&[]));
+    assert!(wait_until(|| moved() && both() == 3), "{}\n{}", local(), list(&[]));
     // A manager can drain a device of another node.
     let name = cluster.node_id(1);
     manager.hoist(&["gpu", "drain", "--node", &name, "lab.example/gpu=0"]).ok();
-    assert!(until(|| list(&["--node", &name]).contains("set aside: by command")), "{}", list(&[]));
+    assert!(wait_until(|| list(&["--node", &name]).contains("set aside: by command")), "{}", list(&[]));
     manager.hoist(&["gpu", "return", "--node", &name, "lab.example/gpu=0"]).ok();
-    assert!(until(|| !list(&["--node", &name]).contains("set aside")), "{}", list(&[]));
+    assert!(wait_until(|| !list(&["--node", &name]).contains("set aside")), "{}", list(&[]));
 }
 
 #[test]
@@ -219,7 +215,7 @@ fn job_with_an_idle_device_is_warned_and_terminated() {
     }
     let warned = "its devices were busy less than 10 % of the time for 0 minutes: it will be ended in 60 minutes unless it uses them";
     assert!(
-        until(|| {
+        wait_until(|| {
             nudge();
             std::thread::sleep(std::time::Duration::from_millis(500));
             shown("first").contains(warned) || shown("second").contains(warned)
@@ -228,9 +224,9 @@ fn job_with_an_idle_device_is_warned_and_terminated() {
         shown("first")
     );
     let (idle, busy) = if shown("first").contains(warned) { ("first", "second") } else { ("second", "first") };
-    assert!(until(|| host.hoist(&["job", "logs", idle]).ok().contains("warned")));
+    assert!(wait_until(|| host.hoist(&["job", "logs", idle]).ok().contains("warned")));
     rules(0);
-    assert!(until(|| shown(idle).contains("cancelled")), "{}", shown(idle));
+    assert!(wait_until(|| shown(idle).contains("cancelled")), "{}", shown(idle));
     assert!(
         shown(idle).contains("its devices were busy less than 10 % of the time for 0 minutes\n"),
         "{}",

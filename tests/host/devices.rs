@@ -2,11 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::support::{
-    TestHost,
-    cluster::{TestCluster, until},
-    run, wait_until,
-};
+use crate::support::{TestHost, cluster::TestCluster, run, wait_until};
 
 /// A machine with two devices of one kind, a counter, and a directory for CDI files.
 struct DeviceHost {
@@ -470,12 +466,12 @@ fn cluster_services_get_exclusive_devices() {
     cluster.wait_for(0, 2, 1);
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     let inspect = |what: &str| manager.hoist(&["node", "inspect", "-f", what, &cluster.node_id(1)]).ok();
-    assert!(until(|| inspect("{{json .Description.Devices}}").contains("\"Model\":\"Lab 9\"")));
+    assert!(wait_until(|| inspect("{{json .Description.Devices}}").contains("\"Model\":\"Lab 9\"")));
     assert!(inspect("{{json .Description.Resources.GenericResources}}").contains("\"Value\":2"));
 
     // A container outside the cluster's tasks uses one of the four devices, and the manager is informed.
     worker.hoist(&["run", "-d", "--name", "by-hand", "--gpus", "1", "busybox", "sleep", "1000"]).ok();
-    assert!(until(|| inspect("{{json .Description.Devices}}").contains("by-hand")));
+    assert!(wait_until(|| inspect("{{json .Description.Devices}}").contains("by-hand")));
 
     let create = |name: &str, count: u32, flags: &[&str]| {
         let gpus = format!("gpu={count}");
@@ -498,7 +494,7 @@ fn cluster_services_get_exclusive_devices() {
         names.sort();
         names
     };
-    assert!(until(|| held().iter().filter(|name| name.starts_with("train.")).count() == 3), "{:?}", held());
+    assert!(wait_until(|| held().iter().filter(|name| name.starts_with("train.")).count() == 3), "{:?}", held());
     // Each task sees its own device as the first, and no other.
     for host in [manager, worker] {
         for name in holders(host).lines().filter(|name| name.starts_with("train.")) {
@@ -508,16 +504,16 @@ fn cluster_services_get_exclusive_devices() {
     // A fourth task waits and reports why; it starts once the other container is removed.
     create("late", 1, &[]).ok();
     let state = || manager.hoist(&["service", "ps", "--no-trunc", "late", "--format", "{{.CurrentState}} {{.Error}}"]);
-    assert!(until(|| state().stdout.contains("2 nodes have no free gpu")), "{}", state().stdout);
+    assert!(wait_until(|| state().stdout.contains("2 nodes have no free gpu")), "{}", state().stdout);
     worker.hoist(&["rm", "-f", "by-hand"]).ok();
-    assert!(until(|| holders(worker).contains("late.1.")), "{:?}", held());
+    assert!(wait_until(|| holders(worker).contains("late.1.")), "{:?}", held());
     // A job waits for devices of services as it does for those of other jobs.
     let job = ["job", "submit", "--gpus", "1", "busybox", "sh", "-c", "ls /dev | grep lab"];
     assert_eq!(manager.hoist(&job).ok(), "1\n");
     let job = || manager.hoist(&["job", "show", "1", "--format", "{{.State}}"]).ok().trim().to_owned();
-    assert!(until(|| job() == "pending"));
+    assert!(wait_until(|| job() == "pending"));
     manager.hoist(&["service", "rm", "late"]).ok();
-    assert!(until(|| job() == "completed"), "{}", manager.hoist(&["job", "show", "1"]).ok());
+    assert!(wait_until(|| job() == "completed"), "{}", manager.hoist(&["job", "show", "1"]).ok());
     manager.hoist(&["service", "rm", "train"]).ok();
-    assert!(until(|| held().iter().all(String::is_empty)), "{:?}", held());
+    assert!(wait_until(|| held().iter().all(String::is_empty)), "{:?}", held());
 }

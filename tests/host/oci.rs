@@ -110,7 +110,7 @@ fn engine_calls_the_runtime_by_path() {
     assert_eq!(state()["status"], "created");
     assert_eq!(fs::read_to_string(caller.path().join("pid")).unwrap(), state()["pid"].to_string());
     engine(&["start", &caller.id]).ok();
-    assert!(wait_until(|| fs::read_to_string(caller.path().join("out")).unwrap() == "up\n"));
+    assert!(wait_until(|| crate::support::observed(fs::read_to_string(caller.path().join("out")).unwrap()) == "up\n"));
     assert_eq!(engine(&["exec", &caller.id, "hostname"]).ok(), "hoist\n");
     engine(&["kill", &caller.id, "9"]).ok();
     assert!(wait_until(|| state()["status"] == "stopped"));

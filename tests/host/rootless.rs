@@ -256,7 +256,9 @@ fn containers_can_keep_the_users_id_and_groups() {
         assert_eq!(hoist("exec me sh -c 'id -u; cat /data/set'").ok(), format!("{id}\ncats\n"));
         assert_eq!(hoist("exec -u 0 me id -u").ok(), "0\n");
         let made = user.home().join("made");
-        assert!(wait_until(|| fs::read_to_string(&made).is_ok_and(|text| text == format!("{id}\n"))));
+        assert!(wait_until(
+            || crate::support::observed(fs::read_to_string(&made)).is_ok_and(|text| text == format!("{id}\n"))
+        ));
         assert_eq!(fs::metadata(made).unwrap().uid(), id);
         assert_eq!(hoist("run --rm --ulimit memlock=-1 busybox sh -c 'ulimit -l'").ok(), "64\n");
     }

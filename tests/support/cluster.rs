@@ -1,15 +1,8 @@
 //! Several hosts on one virtual network, each with its own daemon and network namespace.
 
-use std::{
-    process::{Child, Command},
-    thread,
-    time::{Duration, Instant},
-};
+use std::process::{Child, Command};
 
-use super::{TestHost, run};
-
-/// How long a cluster may take to reach a state that a test waits for.
-const CLUSTER_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+use super::{TestHost, run, wait_until};
 
 /// Hosts on one virtual network. Host number `n` has the address `10.77.0.n`, counted from 1.
 pub struct TestCluster {
@@ -113,7 +106,7 @@ impl TestCluster {
     #[track_caller]
     pub fn wait_for(&self, at: usize, count: usize, managers: usize) {
         let mut seen = Vec::new();
-        let there = until(|| {
+        let there = wait_until(|| {
             seen = self.nodes(at);
             let ready = seen.iter().filter(|line| line.contains(" Ready")).count();
             let able = seen.iter().filter(|line| line.ends_with(" Leader") || line.ends_with(" Reachable")).count();
@@ -122,18 +115,6 @@ impl TestCluster {
         });
         assert!(there, "{count} nodes, {managers} managers; there are:\n{}", seen.join("\n"));
     }
-}
-
-/// Repeats a check until it succeeds or times out.
-pub fn until(mut so: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + CLUSTER_WAIT_TIMEOUT;
-    while Instant::now() < end {
-        if so() {
-            return true;
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
-    false
 }
 
 impl Drop for TestCluster {

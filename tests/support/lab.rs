@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use super::{CommandOutput, HOIST, namespace, run};
+use super::{CommandOutput, HOIST, logs, namespace, run};
 
 /// The address at which the machines reach the servers of the test.
 pub const LAB_HOST: &str = "10.213.0.254";
@@ -64,6 +64,7 @@ impl TestLab {
             .current_dir(self.path())
             .env("HOIST_DATA_ROOT", self.path().join("d"))
             .env("HOIST_RUN_ROOT", self.path().join("r"))
+            .env("HOIST_LOG", logs::DEBUG_FILTER)
             .env("HOME", self.path());
         command
     }
@@ -109,24 +110,11 @@ impl TestLab {
 
 impl Drop for TestLab {
     fn drop(&mut self) {
-        if thread::panicking() {
-            for log in glob(&self.path().join("r/lab/lab")) {
-                eprintln!("--- {} ---", log.display());
-                let text = std::fs::read_to_string(&log).unwrap_or_default();
-                let lines: Vec<&str> = text.lines().collect();
-                eprintln!("{}", lines[lines.len().saturating_sub(15)..].join("\n"));
-            }
-        }
+        logs::keep_lab_if_failed(&self.path().join("r"));
         if self.path().join("d/lab/lab").exists() {
             let _ = self.lab(&["down"]);
         }
         let _ = self.outside.kill();
         let _ = self.outside.wait();
     }
-}
-
-/// Returns the paths of the daemons' logs.
-fn glob(run: &Path) -> Vec<std::path::PathBuf> {
-    let nodes = std::fs::read_dir(run).into_iter().flatten().flatten();
-    nodes.map(|node| node.path().join("daemon.log")).filter(|log| log.exists()).collect()
 }

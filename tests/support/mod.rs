@@ -6,10 +6,12 @@ pub mod cluster;
 pub mod disk;
 pub mod lab;
 pub mod lab_registry;
+pub mod logs;
 pub mod postgres;
 pub mod shop;
 pub mod site;
 pub mod user;
+pub mod wait;
 pub mod webhook;
 
 use std::{
@@ -17,14 +19,12 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
-    time::{Duration, Instant},
 };
+
+pub use wait::{observed, wait_until};
 
 /// The binary under test.
 pub const HOIST: &str = env!("CARGO_BIN_EXE_hoist");
-
-/// The maximum time that a test waits for anything.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a command.
 #[derive(Debug)]
@@ -377,7 +377,7 @@ impl TestHost {
     pub fn leftovers(&self) -> Vec<String> {
         let mut found = Vec::new();
         wait_until(|| {
-            found = self.left_now();
+            found = observed(self.left_now());
             found.is_empty()
         });
         found
@@ -405,11 +405,7 @@ impl TestHost {
 
 impl Drop for TestHost {
     fn drop(&mut self) {
-        if thread::panicking() {
-            let log = self.daemon_log();
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- the daemon's last words ---\n{}", lines[lines.len().saturating_sub(40)..].join("\n"));
-        }
+        logs::keep_if_failed(&self.path().file_name().unwrap_or_default().to_string_lossy(), &self.log());
         if self.daemon.is_none() {
             // A killed daemon has left its containers, so start it again to remove them. If it cannot start, there are
             // none to find.
@@ -467,28 +463,20 @@ fn names(directory: &Path) -> impl Iterator<Item = String> {
 /// Runs a command to completion.
 pub fn run(command: &mut Command) -> CommandOutput {
     let output = command.stdin(Stdio::null()).output().expect("the command runs");
-    CommandOutput {
-        code: output.status.code().unwrap_or(-1),
-        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
+    let code = output.status.code().unwrap_or(-1);
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+
+    let program = command.get_program().display();
+    let arguments: Vec<_> = command.get_args().collect();
+    wait::record(format_args!("$ {program} {arguments:?}\n{stdout}{stderr}(exit code {code})"));
+
+    CommandOutput { code, stdout, stderr }
 }
 
 /// Returns the number of CPUs that the queue can assign on this machine.
 pub fn processors() -> String {
     thread::available_parallelism().expect("the number of processors is known").to_string()
-}
-
-/// Repeats a check until it succeeds; returns `false` on timeout.
-pub fn wait_until(mut probe: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + WAIT_TIMEOUT;
-    while Instant::now() < end {
-        if probe() {
-            return true;
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    false
 }
 
 /// Writes an archive of a root file system that contains only busybox.

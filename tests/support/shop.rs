@@ -2,7 +2,7 @@
 
 use std::{fs, ops::Deref};
 
-use super::{CommandOutput, busybox_tar, cluster::until, lab::TestLab};
+use super::{CommandOutput, busybox_tar, lab::TestLab, wait_until};
 
 /// A database on a worker. Its first start writes the container's host name into the volume.
 pub const DATABASE_YAML: &str = "
@@ -75,7 +75,7 @@ impl ShopLab {
     #[track_caller]
     pub fn node_of(&self, service: &str) -> String {
         let mut nodes = Vec::new();
-        let runs = until(|| {
+        let runs = wait_until(|| {
             nodes = self.nodes_of(service);
             nodes.len() == 1
         });
@@ -86,7 +86,7 @@ impl ShopLab {
     /// Waits until the output of a command contains a text.
     #[track_caller]
     pub fn wait_for(&self, node: &str, line: &str, text: &str) {
-        assert!(until(|| self.at(node, line).stdout.contains(text)), "no {text:?} in {:#?}", self.at(node, line));
+        assert!(wait_until(|| self.at(node, line).stdout.contains(text)), "no {text:?} in {:#?}", self.at(node, line));
     }
 
     #[track_caller]
@@ -98,7 +98,7 @@ impl ShopLab {
     #[track_caller]
     pub fn rows(&self) -> String {
         let mut rows = String::new();
-        let has_rows = until(|| {
+        let has_rows = wait_until(|| {
             rows = self.m1("compose exec -T db cat /data/rows").stdout;
             !rows.is_empty()
         });

@@ -9,7 +9,7 @@ use std::{
     process::{Child, Command},
 };
 
-use super::{CommandOutput, HOIST, run, user::machine};
+use super::{CommandOutput, HOIST, logs, run, user::machine};
 
 const SLURM_COMMANDS: [&str; 11] =
     ["sbatch", "srun", "salloc", "squeue", "sinfo", "scancel", "sacct", "scontrol", "sacctmgr", "sshare", "seff"];
@@ -60,6 +60,7 @@ impl TestSite {
         command.arg(self.path().join("work")).arg(program).env_clear();
         command.env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", self.path());
         command.env("HOIST_DATA_ROOT", self.path().join("d")).env("HOIST_RUN_ROOT", self.path().join("r"));
+        command.env("HOIST_LOG", logs::DEBUG_FILTER);
         command
     }
 
@@ -72,9 +73,7 @@ impl TestSite {
 impl Drop for TestSite {
     fn drop(&mut self) {
         if self.path().join("d/lab/lab").exists() {
-            if std::thread::panicking() {
-                eprintln!("{}", self.shell("tail -n 15 $HOIST_RUN_ROOT/lab/lab/*/daemon.log").stdout);
-            }
+            logs::keep_lab_if_failed(&self.path().join("r"));
             self.shell("hoist lab down");
         }
         let _ = self.machine.kill();

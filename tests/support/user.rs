@@ -1,5 +1,5 @@
 //! Ordinary users, who exist only in a test.
-#![allow(clippy::print_stderr, clippy::unwrap_used)] // a failure in a helper must fail the test
+#![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
 
 use std::{
     fs,
@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use super::{CommandOutput, HOIST, busybox_tar, run, wait_until};
+use super::{CommandOutput, HOIST, busybox_tar, logs, observed, run, wait_until};
 
 /// A user without special rights, with a home directory, in the test's own network and mount namespaces.
 pub struct TestUser {
@@ -96,7 +96,7 @@ impl TestUser {
     }
 
     pub fn daemon(&self) -> String {
-        fs::read_to_string(self.root.path().join("run/hoist/hoist.pid")).unwrap_or_default().trim().to_owned()
+        observed(fs::read_to_string(self.root.path().join("run/hoist/hoist.pid"))).unwrap_or_default().trim().to_owned()
     }
 }
 
@@ -120,14 +120,10 @@ pub fn machine(dir: &Path, script: &str) -> Child {
 
 impl Drop for TestUser {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = fs::read_to_string(self.root.path().join("run/hoist/daemon.log")).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- the daemon's last words ---\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
-        }
+        logs::keep_if_failed(&format!("user-{}", self.id), &self.root.path().join("run/hoist/daemon.log"));
         // All processes of this user belong to the test.
         wait_until(|| {
-            let own = processes(self.id);
+            let own = observed(processes(self.id));
             own.iter().for_each(|pid| drop(Command::new("kill").args(["-9", pid]).status()));
             own.is_empty()
         });

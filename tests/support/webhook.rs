@@ -41,7 +41,7 @@ impl Webhook {
 
     pub fn bodies(&self, path: &str) -> Vec<String> {
         let requests = self.received.requests.lock().unwrap();
-        requests.iter().filter(|(to, _)| to == path).map(|(_, body)| body.clone()).collect()
+        super::observed(requests.iter().filter(|(to, _)| to == path).map(|(_, body)| body.clone()).collect())
     }
 
     /// Returns the titles of the JSON messages to a path.
@@ -53,7 +53,7 @@ impl Webhook {
     /// Waits until a path has received exactly these messages.
     #[track_caller]
     pub fn wait_for(&self, path: &str, titles: &[&str]) {
-        assert!(super::cluster::until(|| self.titles(path) == titles), "{:#?}", self.bodies(path));
+        assert!(super::wait_until(|| self.titles(path) == titles), "{:#?}", self.bodies(path));
     }
 }
 

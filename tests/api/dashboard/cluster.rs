@@ -3,10 +3,7 @@
 use serde_json::json;
 
 use super::{browser::Browser, link};
-use crate::support::{
-    TestHost,
-    cluster::{TestCluster, until},
-};
+use crate::support::{TestHost, cluster::TestCluster, wait_until};
 
 const SHOP_YAML: &str = r#"name: shop
 services:
@@ -70,7 +67,7 @@ fn a_crashing_service_is_diagnosed_fixed_and_rolled_back_and_its_node_drained() 
     }
     open("/projects/shop/history");
     browser.click("Roll back");
-    assert!(until(|| host.hoist(&["compose", "exec", "-T", "api", "sh", "-c", "echo $DB"]).stdout == "first\n"));
+    assert!(wait_until(|| host.hoist(&["compose", "exec", "-T", "api", "sh", "-c", "echo $DB"]).stdout == "first\n"));
 
     for (path, text) in [
         ("/containers", "by-hand"),
@@ -84,7 +81,7 @@ fn a_crashing_service_is_diagnosed_fixed_and_rolled_back_and_its_node_drained() 
     open("/services/shop_api");
     browser.find("//h1/span[.='running']");
     browser.type_in("//input[@name='replicas']", "\u{e010}\u{e003}2\n");
-    assert!(until(|| host.hoist(&["service", "ls", "--format", "{{.Replicas}}"]).ok() == "2/2\n"));
+    assert!(wait_until(|| host.hoist(&["service", "ls", "--format", "{{.Replicas}}"]).ok() == "2/2\n"));
 
     let node = cluster.node_id(1);
     open(&format!("/nodes/{node}"));

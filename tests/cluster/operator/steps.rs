@@ -12,7 +12,7 @@ use super::{
     plan::{Quality, Step, Target},
     project,
 };
-use crate::support::{CommandOutput, HOIST, cluster::until, lab::TestLab, run};
+use crate::support::{CommandOutput, HOIST, lab::TestLab, run, wait_until};
 
 /// After how many seconds the operator interrupts a command, while something is broken and otherwise.
 const TIMEOUT_WITH_FAULTS: &str = "5";
@@ -166,7 +166,7 @@ impl<'a> Operator<'a> {
 
     fn wait_for(&self, mut check: impl FnMut() -> Result<(), String>) {
         let mut result = Ok(());
-        until(|| {
+        wait_until(|| {
             result = check();
             result.is_ok()
         });

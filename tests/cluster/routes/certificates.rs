@@ -9,7 +9,7 @@ use super::{
     pebble::{DIRECTORY, Pebble},
     status,
 };
-use crate::support::{cluster::until, shop::ShopLab, webhook::Webhook};
+use crate::support::{shop::ShopLab, wait_until, webhook::Webhook};
 
 fn hello(route: &str) -> String {
     format!(
@@ -35,7 +35,7 @@ fn five_nodes_serve_one_certificate_after_one_order() {
     let up = shop.up(&hello("shop.test"));
     assert!(up.code == 0 && up.stderr.contains("https://shop.test/"), "{up:?}");
     let serials = || (1..=5).map(|machine| serial(&shop, machine, "shop.test")).collect::<BTreeSet<_>>();
-    assert!(until(|| serials().iter().all(Option::is_some)), "{}", shop.m1("route ls").stdout);
+    assert!(wait_until(|| serials().iter().all(Option::is_some)), "{}", shop.m1("route ls").stdout);
     assert_eq!(serials().len(), 1);
     assert_eq!(status(&shop, "'http://shop.test/a?b'"), "308 https://shop.test/a?b");
 
@@ -44,7 +44,7 @@ fn five_nodes_serve_one_certificate_after_one_order() {
     let before = serials();
     shop.m1("down").ok();
     shop.m1("up -d --wait").ok();
-    assert!(until(|| serials() == before));
+    assert!(wait_until(|| serials() == before));
     assert_eq!(pebble.orders(), 1);
 }
 
@@ -69,12 +69,12 @@ exec curl -sf -d \"{\\\"host\\\": \\\"$2\\\", \\\"value\\\": \\\"$3\\\"}\" http:
     turn_on(&shop, &format!("--directory {DIRECTORY} --dns-command {} --eab-id lab <key", program.display()));
     shop.up(&hello("'*.shop.test'")).ok();
     let calls = || fs::read_to_string(shop.path().join("calls")).unwrap_or_default();
-    assert!(until(|| calls() == "present\n"), "{}", shop.m1("route ls").stdout);
+    assert!(wait_until(|| calls() == "present\n"), "{}", shop.m1("route ls").stdout);
     let lost = leader(&shop);
     shop.lab(&["kill", &lost]).ok();
     shop.write("go", "");
     let other = if lost == "m1" { 2 } else { 1 };
-    assert!(until(|| serial(&shop, other, "a.shop.test").is_some()), "{}", calls());
+    assert!(wait_until(|| serial(&shop, other, "a.shop.test").is_some()), "{}", calls());
     assert_eq!(calls(), "present\npresent\ncleanup\n");
 }
 
@@ -85,9 +85,9 @@ fn certificates_are_renewed_under_load_and_kept_while_the_authority_is_down() {
     shop.m1(&format!("notify add ops {}/ops --on certificate", hook.url)).ok();
     turn_on(&shop, &format!("--directory {DIRECTORY}"));
     shop.up(&hello("shop.test")).ok();
-    assert!(until(|| serial(&shop, 1, "shop.test").is_some()), "{}", shop.m1("route ls").stdout);
+    assert!(wait_until(|| serial(&shop, 1, "shop.test").is_some()), "{}", shop.m1("route ls").stdout);
     let mut serials = BTreeSet::new();
-    assert!(until(|| {
+    assert!(wait_until(|| {
         serials.insert(serial(&shop, 1, "shop.test").expect("every handshake succeeds"));
         serials.len() == 3
     }));
@@ -109,7 +109,7 @@ fn certificates_are_renewed_under_load_and_kept_while_the_authority_is_down() {
 fn the_authority_can_ask_for_an_early_renewal_and_its_refusal_is_shown() {
     let (shop, pebble) = Pebble::with_lab(1, 0, json!({}));
     let _renewal_info = Background::start(shop.command("/usr/bin/python3").arg(client("renewal_info.py")));
-    assert!(until(|| shop.shell("m1", "curl -skf https://10.213.0.254:14001/dir").code == 0));
+    assert!(wait_until(|| shop.shell("m1", "curl -skf https://10.213.0.254:14001/dir").code == 0));
     let flags = "--directory https://10.213.0.254:14001/dir";
     pebble.point(&shop, "shop.test", 254);
     turn_on(&shop, flags);
@@ -121,7 +121,7 @@ fn the_authority_can_ask_for_an_early_renewal_and_its_refusal_is_shown() {
     turn_on(&shop, flags);
     let mut serials = BTreeSet::new();
     assert!(
-        until(|| {
+        wait_until(|| {
             serials.extend(serial(&shop, 1, "shop.test"));
             serials.len() == 2
         }),

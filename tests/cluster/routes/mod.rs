@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 
 use serde_json::Value;
 
-use crate::support::{CommandOutput, cluster::until, shop::ShopLab};
+use crate::support::{CommandOutput, shop::ShopLab, wait_until};
 
 /// Returns a service that runs `tests/clients/site.py` with this machine's Python, with further lines.
 fn site(name: &str, lines: &[&str]) -> String {
@@ -53,7 +53,7 @@ fn proxy_of(shop: &ShopLab, node: &str) -> Option<String> {
 
 fn leader(shop: &ShopLab) -> String {
     let mut found = None;
-    until(|| {
+    wait_until(|| {
         let managers = shop.m1("node ls --format '{{.Hostname}} {{.ManagerStatus}}'").stdout;
         found = managers.lines().find_map(|line| Some(line.strip_suffix(" Leader")?.to_owned()));
         found.is_some()

@@ -5,7 +5,7 @@ use std::{fs, process::Stdio};
 use serde_json::{Value, json};
 
 use super::Background;
-use crate::support::{cluster::until, lab::TestLab, shop::ShopLab};
+use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
 
 pub const DIRECTORY: &str = "https://10.213.0.254:14000/dir";
 
@@ -42,8 +42,8 @@ impl Pebble {
             .stdout(fs::File::create(&log).unwrap());
         authority.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")]);
         let pebble = Self { _names: Background::start(&mut names), _authority: Background::start(&mut authority), log };
-        assert!(until(|| shop.shell("m1", "curl -skf -o root.crt https://127.0.0.1:15000/roots/0").code == 0));
-        assert!(until(|| shop.shell("m1", "curl -s http://10.213.0.254:8055/").code == 0));
+        assert!(wait_until(|| shop.shell("m1", "curl -skf -o root.crt https://127.0.0.1:15000/roots/0").code == 0));
+        assert!(wait_until(|| shop.shell("m1", "curl -s http://10.213.0.254:8055/").code == 0));
         (shop, pebble)
     }
 

@@ -10,7 +10,7 @@ use std::{
 use serde_json::json;
 
 use super::{Background, client, curl, proxy_of, received, site, status};
-use crate::support::{TestHost, cluster::until, lab::TestLab, shop::ShopLab, wait_until};
+use crate::support::{TestHost, lab::TestLab, shop::ShopLab, wait_until};
 
 /// Sends bytes to the proxy of `m1`, and returns all that it answers until it closes the connection.
 fn exchange(shop: &ShopLab, request: &str) -> String {
@@ -56,7 +56,7 @@ fn labels_route_to_services_and_to_plain_containers() {
     assert!(curl(&shop, 1, "http://far.test/").ok().contains("Hello"));
     shop.at("w1", "run -d --name near --label hoist.route=near.localhost:80 hoist/hello serve").ok();
     shop.write("ca.crt", &shop.m1("route ca").ok());
-    assert!(until(|| curl(&shop, 2, "--cacert ca.crt https://near.localhost/").stdout.contains("Hello")));
+    assert!(wait_until(|| curl(&shop, 2, "--cacert ca.crt https://near.localhost/").stdout.contains("Hello")));
     assert_eq!(shop.m1("route ls -q").ok(), "http://far.test/\nhttps://near.localhost/\n");
 
     let taken = shop.m1("service create -q --name again --label hoist.route=far.test:80 hoist/hello serve").fails(1);
@@ -66,7 +66,7 @@ fn labels_route_to_services_and_to_plain_containers() {
     shop.m1("job submit --label hoist.route=job.test:80 hoist/hello serve").ok();
     shop.m1("service update -q --label-rm hoist.route far").ok();
     shop.at("w1", "rm -f near").ok();
-    assert!(until(|| shop.m1("route ls -q").ok().is_empty() && proxy_of(&shop, "w1").is_none()));
+    assert!(wait_until(|| shop.m1("route ls -q").ok().is_empty() && proxy_of(&shop, "w1").is_none()));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn routes_have_paths_redirects_networks_passwords_and_sticky_clients() {
 
     let counted = r#"hoist_route_requests_total{service="shop_web",code="4xx"} 5"#;
     assert!(
-        until(|| curl(&shop, 1, "http://m1:9323/metrics").stdout.contains(counted)),
+        wait_until(|| curl(&shop, 1, "http://m1:9323/metrics").stdout.contains(counted)),
         "{:?}",
         curl(&shop, 1, "http://m1:9323/metrics")
     );
@@ -204,7 +204,7 @@ fn the_proxy_has_no_privileges_and_streams_large_uploads() {
     assert!(peak_kib() - before < 20 << 10, "from {before} to {} KiB", peak_kib());
 
     shop.shell("m1", &format!("kill -9 {pid}")).ok();
-    assert!(until(|| status(&shop, "http://shop.test/") == "200"));
+    assert!(wait_until(|| status(&shop, "http://shop.test/") == "200"));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn websockets_survive_changes_of_routes_and_the_death_of_the_daemon() {
     shop.shell("m1", "kill -9 $(cat r/lab/lab/m1/daemon.lock)").ok();
     check();
     assert_eq!(status(&shop, "http://shop.test/"), "200");
-    assert!(until(|| shop.lab(&["start", "m1"]).code == 0));
+    assert!(wait_until(|| shop.lab(&["start", "m1"]).code == 0));
     shop.up(&file(51)).ok();
     check();
     assert_eq!(proxy_of(&shop, "m1"), proxy);

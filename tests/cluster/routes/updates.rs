@@ -3,7 +3,7 @@
 use std::{io::Read, process::Stdio};
 
 use super::{Background, curl, received, site};
-use crate::support::{cluster::until, shop::ShopLab};
+use crate::support::{shop::ShopLab, wait_until};
 
 const REPLICAS: &str = "service ls --format {{.Replicas}}";
 
@@ -54,7 +54,7 @@ fn an_idle_service_sleeps_and_requests_wake_one_task() {
     );
     shop.m1("up -d --wait").ok();
     shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
-    assert!(until(|| ["m1", "w1"].iter().all(|node| shop.at(node, "ps -q").ok().is_empty())));
+    assert!(wait_until(|| ["m1", "w1"].iter().all(|node| shop.at(node, "ps -q").ok().is_empty())));
 
     let answers = curl(&shop, 2, "-Z --parallel-immediate --parallel-max 100 'http://shop.test/sleep/0/[1-100]'").ok();
     let tasks: Vec<&str> =
@@ -89,12 +89,12 @@ fn routes_are_served_after_a_reboot_without_a_manager_and_past_a_lost_node() {
         &format!("services:\n{}", site("web", &["x-hoist-route: shop.localhost:8000", "restart: always", deploy])),
     );
     shop.m1("up -d --wait").ok();
-    assert!(until(|| shop.path().join("d/lab/lab/w1/agent/routes").exists()));
+    assert!(wait_until(|| shop.path().join("d/lab/lab/w1/agent/routes").exists()));
     assert_eq!(shop.shell("m1", "grep -l 'PRIVATE KEY' d/lab/lab/w1/agent/routes").stdout, "");
     shop.lab(&["kill", "w2"]).ok();
     (0..4).for_each(|_| drop(received(&shop, 1, "http://shop.localhost/")));
     shop.wait_until_down("w2");
     shop.lab(&["kill", "m1", "w1"]).ok();
     shop.lab(&["start", "w1"]).ok();
-    assert!(until(|| curl(&shop, 2, "-kf https://shop.localhost/").code == 0));
+    assert!(wait_until(|| curl(&shop, 2, "-kf https://shop.localhost/").code == 0));
 }
