@@ -11,6 +11,7 @@ mod containers;
 mod credentials;
 mod deletion;
 mod docker_habits;
+mod earlier_uses;
 mod examples;
 mod manifest;
 mod messages;

@@ -31,6 +31,8 @@ impl EngineInner {
         let ran = handle.cell().state.started_at.map(|at| self.options.clock.now().duration_since(at));
         let ran = ran.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
         let begin = Instant::now().checked_sub(ran).unwrap_or_else(Instant::now);
+        let mut commands = candidate_commands(&check, &record.effective.shell);
+
         self.tasks.spawn(async move {
             loop {
                 let pause = pause(&check, begin.elapsed(), handle.cell().state.health.as_ref());
@@ -43,7 +45,7 @@ impl EngineInner {
                     continue;
                 }
                 let result = tokio::select! {
-                    result = probe(&engine, &handle, &check) => result,
+                    result = probe(&engine, &handle, &check, &mut commands) => result,
                     () = care.cancelled() => return,
                     () = engine.closing.cancelled() => return,
                 };
@@ -107,15 +109,58 @@ fn apply_check_result(health: &mut ContainerHealth, check: &Healthcheck, result:
     }
 }
 
-async fn probe(engine: &Arc<EngineInner>, handle: &Arc<ContainerHandle>, check: &Healthcheck) -> HealthResult {
-    let start = engine.options.clock.now();
+/// Returns the commands that a check can stand for, in the order in which they are tried.
+///
+/// A check in shell form may need the image's `SHELL`, or may fail under its options, such as `pipefail`.
+fn candidate_commands(check: &Healthcheck, image_shell: &[String]) -> Vec<Vec<String>> {
+    let Some((kind, rest)) = check.test.split_first() else { return vec![Vec::new()] };
+    if kind != "CMD-SHELL" {
+        return vec![rest.to_vec()];
+    }
+
+    let script = rest.join(" ");
+    let mut commands = vec![vec!["/bin/sh".to_owned(), "-c".to_owned(), script.clone()]];
+    if !image_shell.is_empty() {
+        commands.push(image_shell.iter().cloned().chain([script]).collect());
+    }
+    commands.dedup();
+    commands
+}
+
+/// Runs a check. The first of `commands` that passes becomes the only one, so that no other hides its later failures.
+async fn probe(
+    engine: &Arc<EngineInner>,
+    handle: &Arc<ContainerHandle>,
+    check: &Healthcheck,
+    commands: &mut Vec<Vec<String>>,
+) -> HealthResult {
     let limit = check.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(DEFAULT_CHECK_TIMEOUT);
-    let command = match check.test.split_first() {
-        // Docker ignores the image's `SHELL` here, so checks are not written for its options, such as `pipefail`.
-        Some((kind, rest)) if kind == "CMD-SHELL" => vec!["/bin/sh".to_owned(), "-c".to_owned(), rest.join(" ")],
-        Some((_, rest)) => rest.to_vec(),
-        None => Vec::new(),
-    };
+    let begin = Instant::now();
+    let first = run_check(engine, handle, commands[0].clone(), limit).await;
+    if first.exit_code == 0 {
+        commands.truncate(1);
+    }
+    if commands.len() == 1 || begin.elapsed() >= limit {
+        return first;
+    }
+
+    let second = run_check(engine, handle, commands[1].clone(), limit).await;
+    if second.exit_code == 0 {
+        commands.remove(0);
+        return second;
+    }
+
+    // A missing shell, a syntax error or an unknown command does not explain what is wrong with the container.
+    if matches!(first.exit_code, -1 | 2 | 126 | 127) { second } else { first }
+}
+
+async fn run_check(
+    engine: &Arc<EngineInner>,
+    handle: &Arc<ContainerHandle>,
+    command: Vec<String>,
+    limit: Duration,
+) -> HealthResult {
+    let start = engine.options.clock.now();
     let spec = ExecSpec { command, ..ExecSpec::default() };
     let (exit_code, output) = match RunningExec::start(engine, handle, &spec, true).await {
         Err(error) => (-1, error.message()),
