@@ -374,9 +374,9 @@ COPY --from=made /a/f /b/f /c/g /replaced/
 }
 
 #[test]
-fn image_with_several_tags_is_removed_by_its_id_only_with_force() {
+fn image_in_several_repositories_is_removed_by_its_id_only_with_force() {
     let host = host();
-    host.hoist(&["tag", "busybox", "busybox:kept"]).ok();
+    host.hoist(&["tag", "busybox", "other:kept"]).ok();
     let id = host.hoist(&["inspect", "-f", "{{.Id}}", "busybox"]).ok();
     assert!(host.hoist(&["rmi", id.trim()]).stderr.contains("must be forced"));
     host.hoist(&["rmi", "busybox:latest"]).ok();

@@ -35,3 +35,16 @@ fn health_check_passes_with_bin_sh_or_the_shell_of_the_image() {
         hoist(&host, "rm -f box").ok();
     }
 }
+
+#[test]
+fn rmi_by_id_removes_all_tags_of_one_repository_with_or_without_force() {
+    let host = TestHost::new();
+    for command in ["rmi", "rmi --force"] {
+        host.busybox();
+        hoist(&host, "tag busybox busybox:second").ok();
+        let id = hoist(&host, "inspect -f {{.Id}} busybox").ok();
+
+        hoist(&host, &format!("{command} {}", id.trim())).ok();
+        assert_eq!(hoist(&host, "images -q busybox").ok(), "");
+    }
+}

@@ -163,7 +163,8 @@ fn remove(state: &mut StoreRecords, text: &str, options: &ImageRemoveOptions) ->
             }
         }
         ImageMatch::Id(_) => {
-            if record.names.len() > 1 && !options.force {
+            let repositories: BTreeSet<&str> = record.names.iter().map(|name| repository_of(name)).collect();
+            if repositories.len() > 1 && !options.force {
                 return Err(Error::InUse(format!(
                     "unable to delete {} (must be forced) - image is referenced in multiple repositories",
                     id.short()
