@@ -48,3 +48,24 @@ fn rmi_by_id_removes_all_tags_of_one_repository_with_or_without_force() {
         assert_eq!(hoist(&host, "images -q busybox").ok(), "");
     }
 }
+
+#[test]
+fn init_works_under_any_seccomp_profile_and_the_command_stays_confined() {
+    let host = host();
+    let run_denying = |calls: &[&str], flag: &str, script: &str| {
+        let rule = serde_json::json!({"names": calls, "action": "SCMP_ACT_ERRNO"});
+        let profile = serde_json::json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]});
+        host.write("profile.json", &profile.to_string());
+        host.hoist(&["run", "--init", "--security-opt=seccomp=profile.json", flag, "busybox", "sh", "-c", script])
+    };
+
+    let calls_of_init = ["clone", "setpgid", "rt_sigtimedwait", "wait4", "kill"];
+    let script = "kill -0 $$ || echo denied; true </proc/1/environ || echo hidden; exec grep Seccomp: /proc/1/status";
+    for flag in ["--user=0", "--user=1000", "--security-opt=no-new-privileges"] {
+        assert_eq!(run_denying(&calls_of_init, flag, script).ok(), "denied\nhidden\nSeccomp:\t2\n", "{flag}");
+    }
+    assert!(run_denying(&calls_of_init, "--cap-add=SYS_PTRACE", "true").stderr.contains("init process"));
+
+    run_denying(&["setpgid"], "--rm", "kill -TERM 1; exec sleep 60").fails(143);
+    assert_eq!(run_denying(&["chroot"], "--rm", "echo visible >/proc/1/fd/1").ok(), "visible\n");
+}

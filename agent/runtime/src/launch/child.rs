@@ -404,8 +404,17 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         apply::check_executable(process)?;
         wait_for_start(child)?;
     }
+
     let private = || (3..first_free).chain([child.wire.as_fd().as_raw_fd()]).collect();
-    let init = child.init.take().map(|init| init.prepare(private())).transpose().step("prepare the init process")?;
+    let mut init =
+        child.init.take().map(|init| init.prepare(private())).transpose().step("prepare the init process")?;
+    let init_filter = init::own_filter(plan.seccomp.as_deref(), process).filter(|_| init.is_some());
+    if let Some(filter) = init_filter
+        && let Some(init) = init.take()
+    {
+        init.start_with_filter(filter, process, set_groups)?;
+    }
+
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
     }
@@ -424,13 +433,16 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         let state = state(child, ContainerState::Created);
         hooks::run("startContainer", hooks, &state, Some(&env)).map_err(|error| StepError::hook(error.to_string()))?;
     }
-    sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
+
+    // The container outlives its launcher, but a command does not outlive its init.
+    let death_signal = if init_filter.is_some() { libc::SIGKILL as u64 } else { 0 };
+    sys::prctl(libc::PR_SET_PDEATHSIG, death_signal, 0).step("set the parent death signal")?;
     if loads_filter_last {
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
     }
     // Last, because the command can trace its init, and would escape any restriction that init lacks.
     if let Some(init) = init {
-        init.start(&process.args, &env).step("start the command under the init process")?;
+        init.start(&process.args, &env)?;
     }
     Err(apply::execute(process, &env))
 }

@@ -1,5 +1,8 @@
 //! Compiles an OCI profile to a BPF program.
 
+mod init;
+mod interpret;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,6 +18,8 @@ use super::syscalls::{SyscallAbi, number};
 #[derive(Debug)]
 pub(crate) struct SeccompFilter {
     pub program: Vec<sock_filter>,
+    /// The filter for an init process, if `program` denies what that needs.
+    pub init_program: Option<Vec<sock_filter>>,
     /// Flags of seccomp(2).
     pub flags: u32,
     /// Where to send the notification descriptor, if the profile has the notify action.
@@ -109,6 +114,7 @@ fn compile_new(profile: &LinuxSeccomp) -> Result<SeccompFilter, SeccompError> {
         flags |= libc::SECCOMP_FILTER_FLAG_NEW_LISTENER as u32;
     }
     Ok(SeccompFilter {
+        init_program: init::own_program(&program, abis[0]),
         program,
         flags,
         listener: profile.listener_path().clone().filter(|_| notifies),

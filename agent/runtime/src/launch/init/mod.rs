@@ -2,6 +2,9 @@
 //!
 //! Init is confined exactly as the command is, and executes a small program from a file in memory. It then holds nothing
 //! of the host, so the container may look into it: cron jobs write to `/proc/1/fd/1` and read `/proc/1/environ`.
+//!
+//! If the container's seccomp profile denies what init needs, init gets a filter of its own. It then executes nothing and
+//! stays untraceable, so that the command cannot make system calls through it.
 
 mod reaper;
 
@@ -14,9 +17,14 @@ use std::os::unix::net::UnixStream;
 use nix::sys::signal::SigSet;
 use nix::unistd::ForkResult;
 
+use super::step::{StepError, StepResultExt};
+use crate::process::{ProcessPlan, apply};
+use crate::seccomp::SeccompFilter;
 use crate::{guard, sys};
 
 const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/init"));
+
+const CAP_SYS_PTRACE: u32 = 19;
 
 const _: () = assert!(
     reaper::SIGCHLD == libc::SIGCHLD
@@ -79,6 +87,17 @@ impl Init {
     }
 }
 
+/// Returns the filter that init needs in place of the container's. There is none for a command that could trace even an
+/// untraceable init.
+pub(crate) fn own_filter<'a>(
+    filter: Option<&'a SeccompFilter>,
+    process: &ProcessPlan,
+) -> Option<&'a [libc::sock_filter]> {
+    let can_trace =
+        (process.caps.bounding | process.caps.permitted | process.caps.inheritable) & (1 << CAP_SYS_PTRACE) != 0;
+    filter?.init_program.as_deref().filter(|_| !can_trace)
+}
+
 /// An init with its connection to the command.
 pub(crate) struct PreparedInit {
     init: Init,
@@ -90,33 +109,76 @@ pub(crate) struct PreparedInit {
 
 impl PreparedInit {
     /// Turns this process into init, and returns in a child, which is to execute the command.
-    pub(crate) fn start(self, args: &[CString], env: &[CString]) -> io::Result<()> {
+    pub(crate) fn start(self, args: &[CString], env: &[CString]) -> Result<(), StepError> {
+        self.fork_command(args, env, || Ok(()))
+    }
+
+    /// Like [`Self::start`], for a process that is not confined yet. Init confines itself with `filter`; the caller must
+    /// confine the child.
+    pub(crate) fn start_with_filter(
+        mut self,
+        filter: &[libc::sock_filter],
+        process: &ProcessPlan,
+        set_groups: bool,
+    ) -> Result<(), StepError> {
+        // Executing a program would make init traceable.
+        self.init.program = None;
+
+        self.fork_command(&[], &[], || {
+            apply::set_identity(process, set_groups)?;
+            // A change of the user resets this setting.
+            sys::prctl(libc::PR_SET_DUMPABLE, 0, 0).step("become untraceable")?;
+            sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
+            sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
+            sys::seccomp(0, filter).map(drop).step("load the system call filter of the init process")
+        })
+    }
+
+    /// Returns in the child once init has run `confine_init` and is ready.
+    fn fork_command(
+        self,
+        args: &[CString],
+        env: &[CString],
+        confine_init: impl FnOnce() -> Result<(), StepError>,
+    ) -> Result<(), StepError> {
+        const STEP: &str = "start the command under the init process";
+
         let Self { init, private, init_end, mut command_end } = self;
-        SigSet::all().thread_block()?;
+        SigSet::all().thread_block().map_err(io::Error::from).step(STEP)?;
         // SAFETY: the container's process has a single thread.
-        if let ForkResult::Parent { child } = unsafe { nix::unistd::fork() }? {
-            command_end.write_all(&child.as_raw().to_ne_bytes())?;
+        let forked = unsafe { nix::unistd::fork() };
+
+        if let ForkResult::Parent { child } = forked.map_err(io::Error::from).step(STEP)? {
+            command_end.write_all(&child.as_raw().to_ne_bytes()).step(STEP)?;
             drop(command_end);
+            if let Err(error) = confine_init() {
+                // The command must not start beside an unconfined init: the socket stays open until this process exits.
+                std::mem::forget(init_end);
+                return Err(error);
+            }
+
             // One by one, because the filter may deny `close_range`.
             for fd in private {
                 // SAFETY: this process never returns to the owners of these descriptors.
                 unsafe { libc::close(fd) };
             }
-            sys::dup_to(init_end.as_raw_fd(), reaper::SOCKET_FD)?;
+            sys::dup_to(init_end.as_raw_fd(), reaper::SOCKET_FD).step(STEP)?;
             if init_end.as_raw_fd() != reaper::SOCKET_FD {
                 drop(init_end);
             }
             init.execute(args, env);
         }
+
         drop(init_end);
         let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0);
         // The command gets its own process group, in the foreground if there is a terminal. A signal from the terminal
         // then reaches it once, and is not forwarded a second time. SIGTTOU must still be blocked for this.
-        rustix::process::setpgid(None, None)?;
+        rustix::process::setpgid(None, None).step(STEP)?;
         let _ = rustix::termios::tcsetpgrp(rustix::stdio::stdin(), rustix::process::getpid());
+
         // Init sends nothing, and closes its end when it is ready.
         let _ = command_end.read(&mut [0]);
-        Ok(SigSet::all().thread_unblock()?)
+        SigSet::all().thread_unblock().map_err(io::Error::from).step(STEP)
     }
 }
 

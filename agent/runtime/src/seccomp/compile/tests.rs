@@ -2,37 +2,11 @@
 
 use oci_spec::runtime::{LinuxSeccompArgBuilder, LinuxSyscall, LinuxSyscallBuilder};
 
+use super::interpret::run;
 use super::*;
 
 const RET_ALLOW: u32 = 0x7fff_0000;
 const RET_EPERM: u32 = 0x0005_0001;
-
-fn run(filter: &[sock_filter], arch: u32, nr: u32, args: [u64; 6]) -> u32 {
-    let word = |offset: u32| match offset {
-        SYSCALL_NR_OFFSET => nr,
-        ARCH_OFFSET => arch,
-        _ => {
-            let arg = args[((offset - ARGS_OFFSET) / 8) as usize];
-            if (offset - ARGS_OFFSET).is_multiple_of(8) { arg as u32 } else { (arg >> 32) as u32 }
-        }
-    };
-    let (mut pc, mut a) = (0, 0);
-    loop {
-        let i = filter[pc];
-        pc += 1;
-        let jump = |condition: bool| usize::from(if condition { i.jt } else { i.jf });
-        match i.code {
-            LD_ABS => a = word(i.k),
-            AND => a &= i.k,
-            JA => pc += i.k as usize,
-            JEQ => pc += jump(a == i.k),
-            JGT => pc += jump(a > i.k),
-            JGE => pc += jump(a >= i.k),
-            RET => return i.k,
-            code => panic!("instruction {code:#x}"),
-        }
-    }
-}
 
 fn rule(names: &[&str], action: LinuxSeccompAction) -> LinuxSyscall {
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
@@ -170,4 +144,17 @@ fn invalid_seccomp_profiles_are_rejected() {
         compile_new(&profile(LinuxSeccompAction::ScmpActErrno, vec![empty])).unwrap_err(),
         SeccompError::NoNames
     );
+}
+
+#[test]
+fn init_gets_its_own_filter_only_if_the_profile_would_break_it() {
+    let has_own = |name: &str, action: LinuxSeccompAction| {
+        let denying = profile(LinuxSeccompAction::ScmpActAllow, vec![rule(&[name], action)]);
+        compile(&denying).unwrap().init_program.is_some()
+    };
+
+    assert!(has_own("wait4", LinuxSeccompAction::ScmpActErrno));
+    assert!(has_own("execveat", LinuxSeccompAction::ScmpActKillProcess));
+    assert!(!has_own("execveat", LinuxSeccompAction::ScmpActErrno));
+    assert!(!has_own("mkdirat", LinuxSeccompAction::ScmpActKillProcess));
 }
