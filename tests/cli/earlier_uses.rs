@@ -1,6 +1,14 @@
 //! Where releases have behaved differently, the uses of each of them work.
 
-use crate::support::{CommandOutput, TestHost, wait_until};
+use crate::support::{CommandOutput, HOIST, TestHost, run, wait_until};
+
+const SHOP_FILE: &str = "
+x-idle: &idle {image: busybox, command: sleep 1000, stop_grace_period: 0s}
+services:
+  web: {<<: *idle, volumes: ['cache:/cache']}
+  db: {<<: *idle, volumes: ['data:/data'], profiles: [storage]}
+volumes: {cache: {}, data: {}}
+";
 
 fn host() -> TestHost {
     let host = TestHost::new();
@@ -11,6 +19,16 @@ fn host() -> TestHost {
 /// Runs `hoist` with arguments that contain no spaces.
 fn hoist(host: &TestHost, line: &str) -> CommandOutput {
     host.hoist(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn hoist_in(host: &TestHost, directory: &str, line: &str) -> CommandOutput {
+    run(host.command(HOIST).current_dir(host.path().join(directory)).args(line.split(' ')))
+}
+
+fn volumes(host: &TestHost) -> Vec<String> {
+    let mut names: Vec<String> = hoist(host, "volume ls -q").ok().lines().map(str::to_owned).collect();
+    names.sort();
+    names
 }
 
 #[test]
@@ -68,4 +86,28 @@ fn init_works_under_any_seccomp_profile_and_the_command_stays_confined() {
 
     run_denying(&["setpgid"], "--rm", "kill -TERM 1; exec sleep 60").fails(143);
     assert_eq!(run_denying(&["chroot"], "--rm", "echo visible >/proc/1/fd/1").ok(), "visible\n");
+}
+
+#[test]
+fn env_file_of_the_current_directory_names_a_new_project_but_renames_no_existing_one() {
+    let host = host();
+    host.write("shop/compose.yaml", SHOP_FILE);
+    host.write("shop/sub/.env", "COMPOSE_PROJECT_NAME=renamed\n");
+    let below = |line: &str| hoist_in(&host, "shop/sub", line).ok();
+
+    below("up -d");
+    assert_eq!(volumes(&host), ["renamed_cache"]);
+
+    // Both names exist.
+    hoist_in(&host, "shop", "up -d").ok();
+    below("down -v");
+    assert_eq!(volumes(&host), ["shop_cache"]);
+
+    // Only the project's own name exists: first with containers, then with nothing but its volume.
+    below("compose exec web touch /cache/kept");
+    assert!(below("compose config").contains("name: shop\n"));
+    below("down");
+    below("up -d");
+    assert_eq!(below("compose exec web ls /cache"), "kept\n");
+    assert_eq!(volumes(&host), ["shop_cache"]);
 }

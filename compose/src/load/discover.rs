@@ -96,7 +96,9 @@ pub(super) fn discover(
         Some(path) => parent(path),
         None => options.current_directory.clone(),
     });
-    if working_dir != first {
+    if working_dir != first && options.project_env_only {
+        environment = surroundings(options, &working_dir, files, report);
+    } else if working_dir != first {
         // The project's own `.env` file only adds to the first one.
         let options = LoadOptions { env: environment.into_iter().collect(), ..options.clone() };
         environment = surroundings(&options, &working_dir, files, report);
@@ -125,7 +127,7 @@ fn parent(path: &Path) -> PathBuf {
 }
 
 /// Returns the files that are read in place of `.env`.
-fn env_files(options: &LoadOptions) -> Vec<PathBuf> {
+pub(super) fn env_files(options: &LoadOptions) -> Vec<PathBuf> {
     let mut named = options.env_files.clone();
     if named.is_empty()
         && let Some(list) = options.env.get("COMPOSE_ENV_FILES")

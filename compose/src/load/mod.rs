@@ -124,6 +124,36 @@ pub fn context_of(options: &LoadOptions) -> Option<String> {
     merged.tree.get(CONTEXT)?.text().filter(|name| !name.is_empty())
 }
 
+/// The two names of a project that `.env` of the current directory renames.
+#[derive(Debug, Clone)]
+pub struct RenamedProject {
+    pub name: String,
+    /// The name with [`LoadOptions::project_env_only`].
+    pub own_name: String,
+    pub working_dir: PathBuf,
+}
+
+/// Finds out whether `.env` of the current directory renames a project in another directory. Errors are left to the
+/// load that follows.
+pub fn renamed_project(options: &LoadOptions) -> Option<RenamedProject> {
+    let own_options = LoadOptions { project_env_only: true, ..options.clone() };
+    let mut report = LoadReport::new(options.current_directory.clone());
+
+    // A pipe can only be read once, and most projects need not be parsed again.
+    if !options.current_directory.join(".env").is_file() || !discover::env_files(options).is_empty() {
+        return None;
+    }
+    let found = discover::discover(options, &DiskFiles, &mut report).ok()?;
+    let are_files = found.files.iter().filter_map(ConfigFile::path).all(std::path::Path::is_file);
+    if found.working_dir == options.current_directory || !are_files {
+        return None;
+    }
+
+    let name = merged(options, &DiskFiles, &mut report).ok()?.name;
+    let own_name = merged(&own_options, &DiskFiles, &mut report).ok()?.name;
+    (name != own_name).then_some(RenamedProject { name, own_name, working_dir: found.working_dir })
+}
+
 /// Returns enough of a file's text to search for an ASCII word, even if it is saved as UTF-16.
 fn text_of(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).replace('\0', "")

@@ -62,6 +62,8 @@ pub struct LoadOptions {
     /// Files with variables (`--env-file`). If empty, those in `COMPOSE_ENV_FILES`, or otherwise `.env` in the
     /// project's directory, if it exists.
     pub env_files: Vec<PathBuf>,
+    /// Whether `.env` of the current directory only serves to find the files, if these are in another directory.
+    pub project_env_only: bool,
     /// Whether variables are replaced (`--no-interpolate`).
     pub interpolate: bool,
     /// Whether paths are made absolute (`--no-path-resolution`).
@@ -87,6 +89,7 @@ impl LoadOptions {
             faults: ServiceErrorPolicy::Refuse,
             env: BTreeMap::new(),
             env_files: Vec::new(),
+            project_env_only: false,
             interpolate: true,
             resolve_paths: true,
             normalize: true,

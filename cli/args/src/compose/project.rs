@@ -36,6 +36,9 @@ pub struct ProjectArgs {
     /// Whether the progress of pulls is hidden; set from a command's `--quiet-pull`.
     #[arg(skip)]
     pub hide_pulls: bool,
+    /// Whether `.env` of the current directory is ignored, because it would rename an existing project.
+    #[arg(skip)]
+    pub project_env_only: bool,
     /// Project name.
     #[arg(short = 'p', long, value_name = "NAME")]
     pub project_name: Option<String>,

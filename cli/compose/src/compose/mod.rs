@@ -11,6 +11,7 @@ mod build;
 mod config;
 mod containers;
 pub mod events;
+mod existing;
 mod follow;
 mod lifecycle;
 mod live;
@@ -33,7 +34,7 @@ mod sent_files;
 mod up;
 mod watch;
 
-use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure, progress::Mode};
+use hoist_cli_base::{CommandResult, Context, Exit, client::Client, failure::Failure, progress::Mode};
 
 use self::args::{AnsiMode, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
 
@@ -41,6 +42,7 @@ pub(crate) use self::build::build_required_images;
 pub use self::log_view::LineSplitter;
 pub use self::{
     args::{ComposeArgs, ProjectArgs},
+    existing::select_project,
     project::load_project as load,
     up::{apply, request},
 };
@@ -71,14 +73,19 @@ async fn with_style(
 /// `hoist up`
 #[hoist_toolbox::boxed(local)]
 pub async fn up(context: &Context, command: UpCommand) -> CommandResult {
-    with_style(context, &command.project, async |context| up::run(context, &command.project, &command.up).await).await
+    with_style(context, &command.project, async |context| {
+        let project = select_project(context, &command.project).await;
+        up::run(context, &project, &command.up).await
+    })
+    .await
 }
 
 /// `hoist down`
 #[hoist_toolbox::boxed(local)]
 pub async fn down(context: &Context, command: DownCommand) -> CommandResult {
     with_style(context, &command.project, async |context| {
-        lifecycle::down(context, &command.project, &command.down).await
+        let project = select_project(context, &command.project).await;
+        lifecycle::down(context, &project, &command.down).await
     })
     .await
 }
@@ -86,8 +93,11 @@ pub async fn down(context: &Context, command: DownCommand) -> CommandResult {
 /// `hoist watch`
 #[hoist_toolbox::boxed(local)]
 pub async fn watch(context: &Context, command: WatchCommand) -> CommandResult {
-    with_style(context, &command.project, async |context| watch::run(context, &command.project, &command.watch).await)
-        .await
+    with_style(context, &command.project, async |context| {
+        let project = select_project(context, &command.project).await;
+        watch::run(context, &project, &command.watch).await
+    })
+    .await
 }
 
 /// `hoist compose …`
@@ -97,13 +107,24 @@ pub async fn run(context: &Context, args: ComposeArgs) -> CommandResult {
 }
 
 async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
-    let project = &args.project;
     let Some(command) = &args.command else {
         return match args.version {
             true => ls::version(context, &VersionArgs::default()),
             false => Err(Failure::usage("a command is missing").hint("hoist compose --help lists the commands")),
         };
     };
+
+    let project = &match command {
+        ComposeCommand::Ls(_) | ComposeCommand::Version(_) => args.project.clone(),
+        // Printing the files must not start a daemon.
+        ComposeCommand::Config(_) if context.client.autostart().is_some() => {
+            let mut passive = context.clone();
+            passive.client = Client::new(context.client.host().clone(), None);
+            select_project(&passive, &args.project).await
+        }
+        _ => select_project(context, &args.project).await,
+    };
+
     match command {
         ComposeCommand::Attach(flags) => one::attach(context, project, flags).await,
         ComposeCommand::Build(flags) => build::run(context, project, flags).await,

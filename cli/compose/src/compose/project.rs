@@ -122,6 +122,7 @@ fn options_with(args: &ProjectArgs, files: Vec<ConfigFile>) -> Result<LoadOption
         project_name: args.project_name.clone(),
         profiles: args.profiles.clone(),
         env_files: args.env_files.clone(),
+        project_env_only: args.project_env_only,
         env,
         ..LoadOptions::new(directory)
     })
