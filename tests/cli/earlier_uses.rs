@@ -106,8 +106,29 @@ fn env_file_of_the_current_directory_names_a_new_project_but_renames_no_existing
     // Only the project's own name exists: first with containers, then with nothing but its volume.
     below("compose exec web touch /cache/kept");
     assert!(below("compose config").contains("name: shop\n"));
-    below("down");
+    below("down -v");
     below("up -d");
     assert_eq!(below("compose exec web ls /cache"), "kept\n");
     assert_eq!(volumes(&host), ["shop_cache"]);
+}
+
+#[test]
+fn down_removes_no_further_volumes_because_it_ignores_a_file() {
+    let host = host();
+    host.write("other/compose.yaml", "services: {other: {image: busybox}}");
+    let left_by = |own_file: &str, directory: &str, command: &str| {
+        host.write("shop/compose.yaml", SHOP_FILE);
+        hoist_in(&host, "shop", "up -d --profile storage").ok();
+        host.write("shop/compose.yaml", own_file);
+        hoist_in(&host, directory, command).ok();
+        assert_eq!(hoist(&host, "ps -aq").ok(), "");
+        volumes(&host)
+    };
+
+    assert_eq!(left_by("services: [", "shop", "down -p shop -v"), ["shop_cache", "shop_data"]);
+    assert_eq!(left_by(SHOP_FILE, "other", "down -p shop -v"), ["shop_data"]);
+
+    assert!(left_by("services: [", "shop", "down -p shop -v --profile *").is_empty());
+    assert!(left_by(SHOP_FILE, "other", "down -p shop -v --remove-orphans").is_empty());
+    assert!(left_by(SHOP_FILE, ".", "down -p shop -v").is_empty());
 }

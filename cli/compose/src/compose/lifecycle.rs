@@ -1,6 +1,7 @@
 //! `down`, `stop`, `start`, `rm` through the control plane; `restart`, `kill`, `pause`, `unpause` on the containers.
 
 pub mod condition;
+mod kept_volumes;
 mod one_off;
 mod restart;
 
@@ -33,7 +34,7 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
     let known = project::resolve_project(context, args).await?;
     known.check_services(context, &down.services).await?;
     let orphans = known.project.as_ref().map(|project| OrphanPolicy::of(down.remove_orphans, project)).transpose()?;
-    let options = DownOptions {
+    let mut options = DownOptions {
         services: down.services.clone(),
         volumes: down.volumes,
         remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == OrphanPolicy::Remove),
@@ -49,6 +50,10 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
         images_in_file: images_in_file(&known, down),
         timeout: down.timeout.map(Duration::from_secs),
     };
+    if down.volumes {
+        kept_volumes::limit_removal(context, args, &known, &mut options).await?;
+    }
+
     if args.dry_run {
         return print_dry_run(context, &known, &down.services, "stop and remove").await;
     }

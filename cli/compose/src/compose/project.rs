@@ -172,6 +172,14 @@ pub struct ResolvedProject {
     pub name: String,
     /// `None` when only the name was given and the project's files are not here.
     pub project: Option<Project>,
+    pub ignored_file: Option<IgnoredFile>,
+}
+
+/// Why the compose file that was found is not used for a named project.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IgnoredFile {
+    Invalid,
+    OtherProject,
 }
 
 impl ResolvedProject {
@@ -239,18 +247,30 @@ pub async fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<Re
     let directory = args.project_directory.clone().unwrap_or_else(|| options.current_directory.clone());
     let loaded = load_as(context, args, options);
     let Some(name) = name else {
-        return loaded.map(|project| ResolvedProject { name: project.name.clone(), project: Some(project) });
+        return loaded.map(|project| ResolvedProject {
+            name: project.name.clone(),
+            project: Some(project),
+            ignored_file: None,
+        });
     };
+
+    let mut ignored_file = None;
     if let Err(failure) = &loaded
         && !hoist_compose::find_files(&directory).is_empty()
     {
         context.printer.warn(format!("continuing without the compose file: {}", failure.message));
+        ignored_file = Some(IgnoredFile::Invalid);
     }
+
     // A file that happens to be in or above the current directory may be another project's. A worker has no records to
     // tell, but can still show its containers.
     let records = if loaded.is_ok() { records(context, &name).await.unwrap_or_default() } else { None };
-    let project = loaded.ok().filter(|project| records.is_none_or(|records| is_file_of(project, &records)));
-    Ok(ResolvedProject { name, project })
+    let mut project = loaded.ok();
+    if project.as_ref().zip(records).is_some_and(|(project, records)| !is_file_of(project, &records)) {
+        project = None;
+        ignored_file = Some(IgnoredFile::OtherProject);
+    }
+    Ok(ResolvedProject { name, project, ignored_file })
 }
 
 /// Returns the control plane's records of a project; `None` if it has none.
