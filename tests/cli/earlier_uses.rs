@@ -132,3 +132,31 @@ fn down_removes_no_further_volumes_because_it_ignores_a_file() {
     assert!(left_by(SHOP_FILE, "other", "down -p shop -v --remove-orphans").is_empty());
     assert!(left_by(SHOP_FILE, ".", "down -p shop -v").is_empty());
 }
+
+#[test]
+fn compose_run_mounts_an_unprefixed_volume_unless_the_project_has_its_own() {
+    let host = host();
+    host.write("shop/compose.yaml", SHOP_FILE);
+    hoist(&host, "run --rm -v cache:/v busybox touch /v/unprefixed").ok();
+    let list = || hoist_in(&host, "shop", "compose run --rm -v cache:/v db ls /v");
+    assert_eq!(list().ok(), "unprefixed\n");
+
+    hoist_in(&host, "shop", "compose run --rm web touch /cache/own").ok();
+    let listed = list();
+    assert!(listed.stderr.contains("to reach volume cache"), "{listed:?}");
+    assert_eq!(listed.ok(), "own\n");
+}
+
+#[test]
+fn compose_run_reads_env_files_with_quoted_or_literal_values() {
+    let host = host();
+    host.write("shop/compose.yaml", SHOP_FILE);
+    let environment = |text: &str| {
+        host.write("shop/extra.env", text);
+        hoist_in(&host, "shop", "compose run --rm --env-from-file extra.env web env")
+    };
+
+    assert!(environment("WORD='a b'\n").ok().contains("WORD=a b\n"));
+    assert!(environment("WORD='tis\n").ok().contains("WORD='tis\n"));
+    assert!(environment("WORD=${NOT_SET:?}\n").stderr.contains("invalid --env-from-file"));
+}

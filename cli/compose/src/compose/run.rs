@@ -64,8 +64,8 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
         &make,
     )
     .await?;
-    let mut over = given(flags, &project)?;
-    use_project_volumes(&mut project, &flags.service, &mut over);
+    let mut over = given(context, flags, &project)?;
+    use_project_volumes(context, &mut project, &flags.service, &mut over).await?;
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
     let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
@@ -123,10 +123,29 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Makes `--volume NAME:PATH` refer to the project's volume, if the file declares one of that name.
-fn use_project_volumes(project: &mut Project, service: &str, over: &mut ContainerSpec) {
-    let Some(service) = project.services.get_mut(service) else { return };
+async fn use_project_volumes(
+    context: &Context,
+    project: &mut Project,
+    service: &str,
+    over: &mut ContainerSpec,
+) -> Result<(), Failure> {
+    let Some(service) = project.services.get_mut(service) else { return Ok(()) };
     for mount in over.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {
-        let Some(volume) = mount.source.as_ref().and_then(|key| project.volumes.get(key)) else { continue };
+        let Some(key) = mount.source.as_deref() else { continue };
+        let Some(volume) = project.volumes.get(key) else { continue };
+
+        if volume.name != key && volume_exists(context, key).await? {
+            let name = &volume.name;
+            // A new, empty volume must not hide the data of an existing one.
+            if !volume_exists(context, name).await? {
+                context
+                    .printer
+                    .warn(format!("mounting volume {key}, because the project's volume {name} does not exist"));
+                continue;
+            }
+            context.printer.warn(format!("mounting the project's volume {name}; to reach volume {key}, use hoist run"));
+        }
+
         // As a mount of the service, it is created with the file's settings.
         service.volumes.retain(|own| own.target != mount.target);
         service.volumes.push(model::Mount {
@@ -135,6 +154,15 @@ fn use_project_volumes(project: &mut Project, service: &str, over: &mut Containe
             target: mount.target.clone(),
             ..model::Mount::default()
         });
+    }
+    Ok(())
+}
+
+async fn volume_exists(context: &Context, name: &str) -> Result<bool, Failure> {
+    match context.client.get(format!("/volumes/{}", path_segment(name))).done().await {
+        Ok(()) => Ok(true),
+        Err(error) if error.status() == Some(404) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -189,19 +217,32 @@ fn has_capability(list: &[String], name: &str) -> bool {
 }
 
 /// Reads a file in the format of `env_file`, and returns its variables as values for `--env`.
-fn read_env_file(path: &Path, project: &Project) -> Result<Vec<String>, Failure> {
+/// Returns `None` for a file that can only have the literal format of `hoist run --env-file`.
+fn read_env_file(context: &Context, path: &Path, project: &Project) -> Result<Option<Vec<String>>, Failure> {
     let lookup = |name: &str| project.environment.get(name).cloned();
-    let entries = hoist_compose::dotenv::parse(&hoist_toolbox::text_file::read(path)?, &lookup).map_err(|error| {
-        Failure::usage(format!("invalid --env-from-file {}:{}: {error}", path.display(), error.line))
-    })?;
-    Ok(entries
-        .into_iter()
-        .filter_map(|(name, value)| Some(format!("{name}={}", value.or_else(|| lookup(&name))?)))
-        .collect())
+    let text = hoist_toolbox::text_file::read(path)?;
+
+    let entries = match hoist_compose::dotenv::parse(&text, &lookup) {
+        Ok(entries) => entries,
+        Err(error) => {
+            let problem = format!("--env-from-file {}:{}: {error}", path.display(), error.line);
+            // A file that requires a variable, as with `${NAME:?}`, is meant to fail without it.
+            if text.split("${").skip(1).filter_map(|rest| rest.split_once('}')).any(|(inside, _)| inside.contains('?'))
+            {
+                return Err(Failure::usage(format!("invalid {problem}")));
+            }
+            context.printer.warn(format!("{problem}; taking the file's values literally"));
+            return Ok(None);
+        }
+    };
+
+    let values =
+        entries.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value.or_else(|| lookup(&name))?)));
+    Ok(Some(values.collect()))
 }
 
 /// Parses the flags exactly as `hoist run` does.
-fn given(flags: &RunArgs, project: &Project) -> Result<ContainerSpec, Failure> {
+fn given(context: &Context, flags: &RunArgs, project: &Project) -> Result<ContainerSpec, Failure> {
     let mut words = vec!["hoist".to_owned(), "run".to_owned()];
     let mut add = |flag: &str, values: &[String]| {
         for value in values {
@@ -211,7 +252,10 @@ fn given(flags: &RunArgs, project: &Project) -> Result<ContainerSpec, Failure> {
     add("publish", &flags.publish);
     add("volume", &flags.volume);
     for path in &flags.env_from_file {
-        add("env", &read_env_file(path, project)?);
+        match read_env_file(context, path, project)? {
+            Some(values) => add("env", &values),
+            None => add("env-file", &[path.display().to_string()]),
+        }
     }
     add("env", &project::complete_env_flags(&flags.env, Some(project)));
     add("label", &flags.label);
@@ -271,12 +315,9 @@ async fn bring_up_dependencies(
 /// Creates the project's volumes, and checks the external ones, which the engine would create empty.
 async fn ensure_volumes(context: &Context, made: &OneOffContainer) -> Result<(), Failure> {
     for name in &made.external_volumes {
-        match context.client.get(format!("/volumes/{}", path_segment(name))).done().await {
-            Err(error) if error.status() == Some(404) => {
-                return Err(Failure::new(format!("external volume {name:?} not found"))
-                    .hint(format!("create it with: hoist volume create {name}")));
-            }
-            other => other?,
+        if !volume_exists(context, name).await? {
+            return Err(Failure::new(format!("external volume {name:?} not found"))
+                .hint(format!("create it with: hoist volume create {name}")));
         }
     }
     for volume in &made.volumes {
