@@ -160,3 +160,15 @@ fn compose_run_reads_env_files_with_quoted_or_literal_values() {
     assert!(environment("WORD='tis\n").ok().contains("WORD='tis\n"));
     assert!(environment("WORD=${NOT_SET:?}\n").stderr.contains("invalid --env-from-file"));
 }
+
+#[test]
+fn compose_push_includes_build_tags_except_local_aliases() {
+    let host = TestHost::new();
+    host.write(
+        "compose.yaml",
+        "services: {app: {image: 'localhost/app:1', build: {context: ., tags: ['localhost/app:2', 'app:dev']}}}",
+    );
+
+    let planned = hoist(&host, "compose --dry-run push").ok();
+    assert_eq!(planned, "push image localhost/app:1\npush image localhost/app:2\n");
+}

@@ -61,14 +61,23 @@ pub async fn try_pull(context: &Context, args: &ProjectArgs, image: PlatformImag
 #[hoist_toolbox::boxed(local)]
 pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> CommandResult {
     let project = chosen(context, args, &push.services, push.include_deps)?;
-    let images: BTreeSet<PlatformImage> = project
-        .services
-        .values()
-        // The default name, PROJECT-SERVICE, names no registry.
-        .filter_map(|service| service.image.as_ref().zip(service.build.as_ref()))
-        .flat_map(|(image, build)| std::iter::once(image).chain(&build.tags))
-        .map(|image| (image.clone(), None))
-        .collect();
+
+    let mut images: BTreeSet<PlatformImage> = BTreeSet::new();
+    // The default name, PROJECT-SERVICE, names no registry.
+    for (image, build) in
+        project.services.values().filter_map(|service| service.image.as_ref().zip(service.build.as_ref()))
+    {
+        images.insert((image.clone(), None));
+        for tag in &build.tags {
+            // A local alias such as `app:dev` would go to Docker Hub's official images, and fail the whole push.
+            if image.contains('/') && !tag.contains('/') {
+                context.printer.warn(format!("not pushing the tag {tag}, which names no registry or account"));
+            } else {
+                images.insert((tag.clone(), None));
+            }
+        }
+    }
+
     if args.dry_run {
         for (image, _) in images {
             context.printer.line(format!("push image {image}"))?;
