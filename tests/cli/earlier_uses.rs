@@ -172,3 +172,15 @@ fn compose_push_includes_build_tags_except_local_aliases() {
     let planned = hoist(&host, "compose --dry-run push").ok();
     assert_eq!(planned, "push image localhost/app:1\npush image localhost/app:2\n");
 }
+
+#[test]
+fn cp_writes_to_a_device_or_pipe_without_replacing_it() {
+    let host = host();
+    hoist(&host, "create --name box busybox").ok();
+
+    host.other("mknod", &["null", "c", "1", "3"]).ok();
+    hoist(&host, "cp box:/etc/passwd null").ok();
+    host.other("test", &["-c", "null"]).ok();
+
+    assert!(hoist(&host, "cp box:/etc/passwd /proc/self/fd/1").ok().starts_with("root:"));
+}

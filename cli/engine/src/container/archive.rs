@@ -234,6 +234,11 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
             if !directory && !exists && ends_as_directory(&text) {
                 return Err(Failure::new(format!("directory {text} does not exist")));
             }
+            if entry.header().entry_type().is_file() && is_stream(to) {
+                let mut stream = fs_err::OpenOptions::new().write(true).open(to)?;
+                io::copy(&mut entry, &mut stream)?;
+                continue;
+            }
             if !directory && fs_err::metadata(to).is_ok_and(|meta| !meta.is_dir() && !meta.is_file()) {
                 return Err(Failure::new(format!("invalid output path: {text} must be a directory or a regular file"))
                     .hint("use - as the destination to get a tar archive on standard output"));
@@ -280,6 +285,11 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
         restore_attributes(directory, header, owners)?;
     }
     Ok(bytes)
+}
+
+/// Returns whether a path is a pipe, or a device such as `/dev/null`. It is written to instead of being replaced.
+fn is_stream(path: &Path) -> bool {
+    fs_err::metadata(path).is_ok_and(|meta| meta.file_type().is_fifo() || meta.file_type().is_char_device())
 }
 
 /// Replaces the first component of an entry's name, which is `.` or `/` in an archive of a directory's contents.
