@@ -14,7 +14,11 @@ fn macvlan_network_with_swarm_scope_uses_the_configuration_of_each_node() {
         run(at, &format!("network create --config-only --subnet 10.5.0.0/24 --ip-range {range} -o parent=eth0 own"))
             .ok();
     }
-    assert!(run(0, "network create -d overlay --config-from own lan").fails(1).contains("configuration network"));
+    for flags in ["--config-from own from", "--config-only only"] {
+        let created = run(0, &format!("network create -d overlay {flags}"));
+        assert!(created.stderr.contains("ignored for overlay networks"), "{created:?}");
+        created.ok();
+    }
     run(0, "network create -d macvlan --scope swarm --attachable --config-from own lan").ok();
     manager.write(
         "compose.yaml",

@@ -155,10 +155,18 @@ pub(super) async fn create(
     let ingress = body.ingress;
     let spec = super::spec(dto::NetworkCreateRequest { scope: String::new(), ingress: false, ..body })?;
     let driver = if spec.driver.is_empty() { "bridge".to_owned() } else { spec.driver };
-    let spec = NetworkSpec { ingress, driver, ..spec };
+    let mut spec = NetworkSpec { ingress, driver, ..spec };
+
+    let mut warning = String::new();
+    if spec.driver == OVERLAY_DRIVER && (spec.config_only || spec.config_from.is_some()) {
+        warning.push_str("--config-from and --config-only are ignored for overlay networks; use --subnet and --opt");
+        spec.config_only = false;
+        spec.config_from = None;
+    }
+
     let id = state.control()?.create_network(spec.clone()).await?;
     publish(state, "create", id.as_str(), &spec);
-    Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: id.to_string(), warning: String::new() })))
+    Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: id.to_string(), warning })))
 }
 
 pub(super) async fn remove(state: &ApiState, name: &str) -> Result<StatusCode, ApiError> {
