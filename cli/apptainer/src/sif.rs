@@ -131,11 +131,6 @@ pub enum SifError {
     NoRoot,
     #[error("OCI-SIF images are not supported; build a native one with \"singularity build\" without --oci")]
     OciSif,
-    #[error(
-        "the image contains an overlay partition (object {0}), which is not supported; remove it from a copy with \
-         Apptainer's \"sif del {0}\", and use --overlay DIRECTORY"
-    )]
-    Overlay(u32),
     #[error("the file system is encrypted, which is not supported")]
     Encrypted,
     #[error("unsupported type of file system ({0})")]
@@ -215,15 +210,24 @@ impl SifImage {
         Ok(SifImage { file, objects, root })
     }
 
-    /// Returns all files of the image, which must be for this machine.
+    /// Returns the root file system of an image for this machine, and warns if that leaves out an overlay partition.
     pub fn root(&self) -> Result<SquashReader, SifError> {
-        match self.objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 4)) {
-            Some(overlay) => Err(SifError::Overlay(overlay.id)),
-            None => self.system_partition(),
+        if let Some(id) = self.overlay_partition() {
+            crate::console::warning(format!(
+                "ignoring the files in the image's overlay partition (object {id}), which is not supported; \
+                 use --overlay DIRECTORY"
+            ));
         }
+        self.system_partition()
     }
 
-    /// Like [`root`](Self::root), but ignores an overlay partition. That is enough to read the image's metadata.
+    fn overlay_partition(&self) -> Option<u32> {
+        let overlay =
+            self.objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 4))?;
+        Some(overlay.id)
+    }
+
+    /// Like [`root`](Self::root), but without the warning, for reading the image's metadata.
     pub fn system_partition(&self) -> Result<SquashReader, SifError> {
         if let Some(part) = self.objects.iter().filter_map(|o| o.partition.as_ref()).find(|part| part.role == 2) {
             match part.filesystem {
@@ -408,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn overlay_partitions_and_oci_images_are_rejected_by_name() {
+    fn image_with_an_overlay_partition_opens_and_oci_image_is_rejected() {
         let place = tempfile::tempdir().unwrap();
         let (root, path) = (place.path().join("root"), place.path().join("x.sif"));
         fs_err::create_dir(&root).unwrap();
@@ -418,7 +422,8 @@ mod tests {
         let role_offset = DESCRIPTOR_BYTES as u64 - 380;
         file.write_all_at(&4i32.to_le_bytes(), descriptor(0) + role_offset).unwrap();
         let image = SifImage::open(&path).unwrap();
-        assert!(matches!(image.root(), Err(SifError::Overlay(1))));
+        assert_eq!(image.overlay_partition(), Some(1));
+        assert!(image.root().is_ok());
         assert!(image.system_partition().is_ok());
         file.write_all_at(&SifDataType::OCI_INDEX.0.to_le_bytes(), descriptor(1)).unwrap();
         assert!(matches!(SifImage::open(&path), Err(SifError::OciSif)));
