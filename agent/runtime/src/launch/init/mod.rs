@@ -144,11 +144,11 @@ impl PreparedInit {
         const STEP: &str = "start the command under the init process";
 
         let Self { init, private, init_end, mut command_end } = self;
-        SigSet::all().thread_block().map_err(io::Error::from).step(STEP)?;
+        SigSet::all().thread_block().step(STEP)?;
         // SAFETY: the container's process has a single thread.
         let forked = unsafe { nix::unistd::fork() };
 
-        if let ForkResult::Parent { child } = forked.map_err(io::Error::from).step(STEP)? {
+        if let ForkResult::Parent { child } = forked.step(STEP)? {
             command_end.write_all(&child.as_raw().to_ne_bytes()).step(STEP)?;
             drop(command_end);
             if let Err(error) = confine_init() {
@@ -178,7 +178,7 @@ impl PreparedInit {
 
         // Init sends nothing, and closes its end when it is ready.
         let _ = command_end.read(&mut [0]);
-        SigSet::all().thread_unblock().map_err(io::Error::from).step(STEP)
+        SigSet::all().thread_unblock().step(STEP)
     }
 }
 
