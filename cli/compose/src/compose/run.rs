@@ -133,6 +133,7 @@ async fn use_project_volumes(
     for mount in over.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {
         let Some(key) = mount.source.as_deref() else { continue };
         let Some(volume) = project.volumes.get(key) else { continue };
+        service.volumes.retain(|own| own.target != mount.target);
 
         if volume.name != key && volume_exists(context, key).await? {
             let name = &volume.name;
@@ -147,7 +148,6 @@ async fn use_project_volumes(
         }
 
         // As a mount of the service, it is created with the file's settings.
-        service.volumes.retain(|own| own.target != mount.target);
         service.volumes.push(model::Mount {
             kind: model::MountKind::Volume,
             source: mount.source.replace(volume.name.clone()),

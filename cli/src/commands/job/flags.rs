@@ -43,7 +43,7 @@ pub async fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJob
         if typed.job.image.is_some() {
             return Err(Failure::usage("--image can only be used with --script: a service has its own image"));
         }
-        let (mut job, container) = service::read(cx, &typed.job.file, &service)?;
+        let (mut job, container) = service::read(cx, &typed.job.file, &service).await?;
         job.over(std::mem::take(&mut typed.job));
         ResolvedJobFlags {
             flags: SubmitFlags { job, ..typed },

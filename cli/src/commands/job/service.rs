@@ -36,8 +36,9 @@ struct JobExtensionParser {
 ///
 /// # Errors
 /// Returns an error if the files are invalid, the service does not exist, or `x-hoist-job` has invalid flags.
-pub fn read(cx: &Context, files: &[PathBuf], name: &str) -> Result<(JobFlags, ContainerSpec), Failure> {
+pub async fn read(cx: &Context, files: &[PathBuf], name: &str) -> Result<(JobFlags, ContainerSpec), Failure> {
     let args = ProjectArgs { files: files.to_vec(), ..ProjectArgs::default() };
+    let args = compose::select_project(cx, &args).await;
     let project = compose::load(cx, &args)?;
     let project = project.with_targets_enabled(&[name.to_owned()]).map_err(|error| Failure::from_error(&error))?;
     let service = project.services.get(name);
