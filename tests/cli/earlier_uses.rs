@@ -113,6 +113,24 @@ fn env_file_of_the_current_directory_names_a_new_project_but_renames_no_existing
 }
 
 #[test]
+fn env_file_with_files_and_name_starts_a_second_project_unless_the_first_is_from_an_earlier_release() {
+    let host = host();
+    host.write("shop/compose.yaml", SHOP_FILE);
+    host.write("staging/.env", "COMPOSE_FILE=../shop/compose.yaml\nCOMPOSE_PROJECT_NAME=staging\n");
+
+    hoist_in(&host, "shop", "up -d").ok();
+    hoist_in(&host, "staging", "up -d").ok();
+    assert_eq!(volumes(&host), ["shop_cache", "staging_cache"]);
+    hoist_in(&host, "staging", "down -v").ok();
+    hoist_in(&host, "shop", "down -v").ok();
+
+    let labels = "--label com.docker.compose.project=shop --label com.docker.compose.version=0.1.0";
+    hoist(&host, &format!("volume create {labels} shop_cache")).ok();
+    hoist_in(&host, "staging", "up -d").ok();
+    assert_eq!(volumes(&host), ["shop_cache"]);
+}
+
+#[test]
 fn down_removes_no_further_volumes_because_it_ignores_a_file() {
     let host = host();
     host.write("other/compose.yaml", "services: {other: {image: busybox}}");

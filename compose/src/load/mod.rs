@@ -130,6 +130,8 @@ pub struct RenamedProject {
     pub name: String,
     /// The name with [`LoadOptions::project_env_only`].
     pub own_name: String,
+    /// Whether `COMPOSE_FILE` names the files; otherwise they were found in a parent directory.
+    pub names_files: bool,
     pub working_dir: PathBuf,
 }
 
@@ -151,7 +153,8 @@ pub fn renamed_project(options: &LoadOptions) -> Option<RenamedProject> {
 
     let name = merged(options, &DiskFiles, &mut report).ok()?.name;
     let own_name = merged(&own_options, &DiskFiles, &mut report).ok()?.name;
-    (name != own_name).then_some(RenamedProject { name, own_name, working_dir: found.working_dir })
+    let names_files = found.environment.get("COMPOSE_FILE").is_some_and(|files| !files.is_empty());
+    (name != own_name).then_some(RenamedProject { name, own_name, names_files, working_dir: found.working_dir })
 }
 
 /// Returns enough of a file's text to search for an ASCII word, even if it is saved as UTF-16.

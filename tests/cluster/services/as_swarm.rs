@@ -1,6 +1,6 @@
 //! Behaviour of Swarm that stacks and scripts rely on.
 
-use super::{cluster, until};
+use super::{cluster, wait_for_output};
 use crate::support::{HOIST, TestHost, wait_until};
 
 const IDLE: &str = "image: busybox, command: sleep 1000, stop_grace_period: 0s";
@@ -49,7 +49,7 @@ fn global_task_on_a_paused_node_is_updated_when_the_node_is_active_again() {
     deploy(&host, &file("old"));
     host.hoist(&["node", "update", "--availability", "pause", node.trim()]).ok();
     deploy(&host, &file("new"));
-    wait_until(&host, &["service", "inspect", "-f", "{{.UpdateStatus.State}}", "s_web"], "completed");
+    wait_for_output(&host, &["service", "inspect", "-f", "{{.UpdateStatus.State}}", "s_web"], "completed");
     assert_eq!(value(), "old\n");
     host.hoist(&["node", "update", "--availability", "active", node.trim()]).ok();
     assert!(wait_until(|| value() == "new\n"));
