@@ -62,12 +62,13 @@ impl<W: BuildBackend> Builder<W> {
 
     /// Releases the layers that have no record and are not used by any build; returns the number of bytes freed.
     async fn sweep(&self) -> Result<u64, BuildError> {
-        let kept = self.shared.worker.kept()?;
-        // The records are read after the layers: a layer that is kept in between is not in the list, and is not
-        // released.
+        // A build leases a new layer until it has recorded it, so the leases are checked before the records. It leases a
+        // cached layer while that still has its record, so they are checked afterwards too.
+        let mut loose = self.shared.worker.kept()?;
+        loose.retain(|layer| !self.shared.cache.is_in_use(layer));
         let known = self.shared.cache.layers()?;
-        let loose: Vec<String> =
-            kept.into_iter().filter(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer)).collect();
+        loose.retain(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer));
+
         if loose.is_empty() {
             return Ok(0);
         }

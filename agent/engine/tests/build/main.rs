@@ -65,8 +65,11 @@ impl BuildRun {
         self.result.as_ref().err().unwrap()
     }
 
-    /// Returns the names of the steps that were run.
+    /// Returns the names of the steps that a successful build has run.
+    #[track_caller]
     fn run(&self) -> Vec<String> {
+        assert_eq!(self.result.as_ref().err(), None, "the build has failed");
+
         let name = |wanted: StepId| {
             self.events.iter().find_map(|event| match event {
                 BuildEvent::Planned(info) if info.id == wanted && info.stage.is_some() => Some(info.name.clone()),
