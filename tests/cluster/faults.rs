@@ -202,7 +202,7 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         next: AtomicU64::new(1),
         goes_on: AtomicBool::new(true),
     });
-    let seed = u64::try_from(jiff::Timestamp::now().as_microsecond()).unwrap();
+    let seed = std::env::var("HOIST_FAULTS_SEED").map_or(1, |seed| seed.parse().unwrap());
     let threads: Vec<_> = (0..3)
         .map(|client| {
             let clients = clients.clone();
@@ -213,7 +213,12 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         let faults = scope.spawn(|| break_things(&lab, seed));
         // In the middle of the faults, a service is removed.
         thread::sleep(FAULT_DURATION / 3);
-        assert!(wait_until(|| MANAGER_NODES.iter().any(|node| lab.on(node, &["service", "rm", "goes"]).code == 0)));
+        // A fault can swallow the response to a removal that has taken effect, after which every further one fails.
+        let is_removed = |node: &str| {
+            lab.on(node, &["service", "rm", "goes"]).code == 0
+                || matches!(clients.ask(node, "GET", "/services/goes", None), Some((404, _)))
+        };
+        assert!(wait_until(|| MANAGER_NODES.into_iter().any(is_removed)));
         faults.join().unwrap()
     });
     clients.goes_on.store(false, Ordering::Relaxed);

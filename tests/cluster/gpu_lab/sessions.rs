@@ -122,10 +122,12 @@ fn an_idle_session_returns_its_gpu_and_keeps_its_files() {
 
     // Work on a CPU or a GPU keeps it running, without a connection.
     let attempts = "hoist job show 1 --format '{{.State}} {{.Attempts}}'";
-    lab.ann("ssh dev.hoist 'timeout 16 yes >/dev/null 2>&1 &'").ok();
+    lab.ann("ssh dev.hoist 'timeout 120 yes >/dev/null 2>&1 &'").ok();
     let before = lab.ann(attempts).ok();
     std::thread::sleep(std::time::Duration::from_secs(14));
     lab.set_gpu_load(60);
+    // The CPU's work ends only after the GPU's has begun, however late that is.
+    lab.ann("ssh dev.hoist killall yes").ok();
     std::thread::sleep(std::time::Duration::from_secs(16));
     assert!(before.starts_with("running") && lab.ann(attempts).ok() == before, "{before}");
 

@@ -187,6 +187,12 @@ async fn a_snapshot_restores_everything() {
     assert!(restored.restore(&bytes[..bytes.len() - 1]).is_err());
 }
 
+/// `.cargo/config.toml` sets the seed for all crates.
+#[test]
+fn property_tests_are_seeded() {
+    assert!(matches!(proptest::test_runner::Config::default().rng_seed, proptest::test_runner::RngSeed::Fixed(_)));
+}
+
 #[test]
 fn data_from_older_versions_is_readable() {
     let web = service("web");
