@@ -152,3 +152,12 @@ impl Worker {
             && has_secrets
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::SavedAssignments>("agent-assignments");
+        hoist_frozen::check::<super::SavedSecrets>("agent-secrets");
+    }
+}

@@ -77,3 +77,11 @@ impl NodeFile {
         Ok(AtomicWrite::PUBLIC.write_if_changed(&dir.join(NODE_FILE_NAME), text.as_bytes())?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::NodeFile>("membership");
+    }
+}

@@ -12,6 +12,7 @@ const TOOLBOX_CRATE: &str = "hoist-toolbox";
 /// Hoist's crates, each with the other crates of Hoist that it may import. Imports only go from upper to lower layers.
 const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-macros", &[]),
+    ("hoist-frozen", &[]),
     (TOOLBOX_CRATE, &["hoist-macros"]),
     ("hoist-proto", &[]),
     ("hoist-oci", &["hoist-proto"]),

@@ -219,4 +219,10 @@ mod tests {
         assert_eq!((read.subnets.len(), read.pools()[0].subnet.as_deref()), (0, Some("10.1.0.0/16")));
         assert_eq!(to_file(&read).unwrap()["ipam"], file["ipam"]);
     }
+
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::Network>("network");
+        hoist_frozen::check::<super::ContainerNetworkRecord>("endpoints");
+    }
 }

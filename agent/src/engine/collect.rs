@@ -184,3 +184,11 @@ impl EngineMachine {
         Ok(self.containers().await?.iter().flat_map(Container::image_uses).collect())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::ReleaseImage>("agent-release");
+    }
+}

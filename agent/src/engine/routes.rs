@@ -170,3 +170,11 @@ fn address(container: &Container) -> Option<IpAddr> {
     };
     address.filter(|_| container.state.status == ContainerStatus::Running)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::RouteTable>("agent-routes");
+    }
+}

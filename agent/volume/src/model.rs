@@ -53,3 +53,11 @@ pub struct PruneReport {
     /// The reclaimed disk space in bytes.
     pub reclaimed: u64,
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::Volume>("volume");
+    }
+}

@@ -297,3 +297,11 @@ fn signal_of(text: &str) -> Option<Signal> {
     let name = text.to_ascii_uppercase();
     format!("SIG{}", name.trim_start_matches("SIG")).parse().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::InstanceRecord>("apptainer-instance");
+    }
+}

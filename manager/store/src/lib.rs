@@ -14,6 +14,8 @@
 mod batch;
 mod change;
 mod error;
+#[cfg(test)]
+mod frozen_tests;
 mod legacy;
 mod packed;
 mod propose;

@@ -50,3 +50,11 @@ pub(super) fn transact<T>(
     txn.commit()?;
     Ok(value)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::StepRecord>("build-step");
+    }
+}

@@ -232,4 +232,9 @@ mod tests {
         assert_eq!(records.broken(|layer| layer != "layer one").len(), 4);
         assert_eq!(records.reachable(std::iter::empty()).len(), 5);
     }
+
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::SavedLink>("build-link");
+    }
 }

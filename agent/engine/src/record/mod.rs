@@ -66,3 +66,12 @@ pub(crate) fn initial_health(spec: &ContainerSpec, effective: &EffectiveConfig) 
     let is_probed = spec.probes.as_ref().is_some_and(|probes| probes.ready.is_some() || probes.startup.is_some());
     (effective.healthcheck.is_some() || is_probed).then(Default::default)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::ContainerRecord>("container");
+        hoist_frozen::check::<crate::model::ContainerRunState>("container-state");
+    }
+}

@@ -262,3 +262,11 @@ impl StateFile {
         self.behind.store(true, Ordering::Release);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::StoreRecords>("images");
+    }
+}

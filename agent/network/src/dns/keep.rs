@@ -149,3 +149,11 @@ impl DnsSnapshot {
 /// The name servers of all containers.
 #[derive(Debug)]
 pub struct DnsServerSet(#[allow(dead_code, reason = "it serves for as long as it is held")] Vec<DnsServer>);
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::DnsSnapshot>("dns");
+    }
+}

@@ -97,4 +97,9 @@ mod tests {
         let error = CheckpointManifest::read(dir.path()).unwrap_err().to_string();
         assert!(error.starts_with("it is damaged: pages-1.img: No such file"), "{error}");
     }
+
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::CheckpointManifest>("checkpoint");
+    }
 }

@@ -205,4 +205,9 @@ mod tests {
         assert_eq!(process_start(pid), process_start(pid));
         assert_eq!(process_start(i32::MAX), None);
     }
+
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::OciContainerRecord>("oci-container");
+    }
 }

@@ -470,4 +470,9 @@ mod tests {
             assert!(receive::<SupervisorReply>(&there).is_err());
         }
     }
+
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::ProcessExit>("container-exit");
+    }
 }

@@ -210,4 +210,9 @@ mod tests {
         store.remove("far").unwrap();
         assert!(!store.has("far") && store.tls("far").is_none());
     }
+
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::ContextMeta>("context");
+    }
 }

@@ -176,3 +176,11 @@ impl LabState {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn frozen_records_open_whole() {
+        hoist_frozen::check::<super::LabRecord>("lab");
+    }
+}

@@ -182,3 +182,9 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn frozen_records_open_whole() {
+    hoist_frozen::check::<super::LogIdentity>("log-identity");
+    hoist_frozen::check::<super::LogPosition>("log-position");
+}
