@@ -186,7 +186,13 @@ async fn serve(
     names::take_over(&roots.run);
     ready.ready();
     service::notify_state("READY=1");
-    tracing::info!(run_root = %roots.run.display(), data_root = %roots.data.display(), "the daemon is ready");
+    tracing::info!(
+        run_root = %roots.run.display(),
+        data_root = %roots.data.display(),
+        version = env!("CARGO_PKG_VERSION"),
+        commit = hoist_proto::source::SourceCommit::current().id,
+        "the daemon is ready"
+    );
     let result = components.run_until(stop.clone(), &roots.run, job).await;
     reloading.abort();
     measuring.abort();

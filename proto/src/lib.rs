@@ -7,6 +7,7 @@
 //! - [`cron`]: schedules in the syntax of cron.
 //! - [`protocol`]: the version of the protocol, and the features that came with each version.
 //! - [`signal`]: parses signals by name and number.
+//! - [`source`]: the commit that this binary was built from.
 //! - [`text`]: immutable texts that records share.
 //! - [`spec`]: desired and actual state: containers, services, tasks, networks, volumes, nodes.
 //! - [`wire`]: the gRPC messages between managers and agents, generated from `proto/hoist.proto`.
@@ -21,6 +22,7 @@ pub mod id;
 pub mod label;
 pub mod protocol;
 pub mod signal;
+pub mod source;
 pub mod spec;
 pub mod text;
 pub mod wire;

@@ -95,6 +95,28 @@ fn versions_are_dockers_with_hoists_own_beside_them() {
 }
 
 #[test]
+fn client_and_daemon_report_their_commit_and_its_date() {
+    let host = TestHost::new();
+    let (id, time) = crate::support::source_commit().unwrap_or_default();
+    let root = env!("CARGO_MANIFEST_DIR");
+    if std::path::Path::new(root).join(".git").exists() {
+        let in_git =
+            crate::support::run(std::process::Command::new("git").args(["-C", root, "log", "-1", "--format=%cI", &id]));
+        assert_eq!(in_git.ok().trim(), time);
+    }
+
+    let response = request(&host, "GET", "/version", "").1;
+    for place in [&response, &response["Components"][0]["Details"], &response["Components"][1]["Details"]] {
+        assert_eq!([&place["GitCommit"], &place["BuildTime"]], [&json!(id), &json!(time)]);
+    }
+
+    let shown = host.hoist(&["version"]).ok();
+    for line in [format!(" Git commit:    {id}"), format!(" Commit date:   {time}")] {
+        assert_eq!(shown.matches(&line).count(), 2, "{shown}");
+    }
+}
+
+#[test]
 fn errors_contain_the_phrases_that_clients_match() {
     let host = TestHost::new();
     host.busybox();

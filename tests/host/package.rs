@@ -74,6 +74,16 @@ fn packages_contain_binary_units_completions_and_man_pages() {
 
     run(Command::new("tar").args(["-xf", packages[0], "-C"]).arg(dir.path())).ok();
     let unpacked = Path::new(packages[0].trim_end_matches(".tar.gz"));
+    let origin = match crate::support::source_commit() {
+        Some((id, time)) => format!("Built from commit {id} of {time}."),
+        None => "Built from an unknown commit.".to_owned(),
+    };
+    for about in
+        [deb("--field", packages[1]), rpm("-i", packages[5]), fs::read_to_string(unpacked.join("VERSION")).unwrap()]
+    {
+        assert!(about.contains(env!("CARGO_PKG_VERSION")) && about.contains(&origin), "no {origin:?} in {about}");
+    }
+
     check_installer(&unpacked.join("install"), &dir.path().join("root"));
     check_man_pages(&unpacked.join("man"));
 }

@@ -42,7 +42,8 @@ fn every_page_is_in_the_index() {
 
 #[test]
 fn relative_links_lead_to_files_and_headings() {
-    let others = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/README.md"].map(|name| root().join(name));
+    let others =
+        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs/README.md"].map(|name| root().join(name));
     let mut broken = Vec::new();
     for page in pages().into_iter().chain(others) {
         let text = read(&page);
@@ -76,4 +77,11 @@ fn the_reference_of_daemon_json_has_every_key() {
     let missing: Vec<&str> =
         list.split('"').skip(1).step_by(2).filter(|key| !page.contains(&format!("`{key}`"))).collect();
     assert!(list.contains("data-root") && missing.is_empty(), "{missing:?}");
+}
+
+#[test]
+fn changelog_begins_with_this_version() {
+    let changelog = read("CHANGELOG.md");
+    let newest = changelog.lines().find_map(|line| line.strip_prefix("## "));
+    assert_eq!(newest, Some(env!("CARGO_PKG_VERSION")));
 }

@@ -12,7 +12,7 @@ pub const DEBUG_FILTER: &str = "info,hoist=debug,boringtun=off";
 /// How many lines of each log the test's output shows.
 const PRINTED_LINES: usize = 40;
 
-/// Returns the directory for the logs of the test with this name. `tests/run` removes those of earlier runs.
+/// Returns the directory for the logs of the test with this name.
 pub fn directory_of(test: &str) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("failed").join(test.replace("::", "."))
 }

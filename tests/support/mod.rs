@@ -76,18 +76,23 @@ impl TestHost {
 
     /// Starts the daemon from another binary, with additional flags.
     pub fn of(program: &str, flags: &[&str]) -> Self {
-        let root = tempfile::Builder::new().prefix("hoist-test-").tempdir().expect("a temporary directory");
-        let mut host = Self {
-            root,
+        let mut host = Self::without_daemon();
+        host.program = program.to_owned();
+        host.restart_with(flags);
+        host
+    }
+
+    /// Creates the machine, for a test that prepares its data before [`Self::start_daemon`].
+    pub fn without_daemon() -> Self {
+        Self {
+            root: tempfile::Builder::new().prefix("hoist-test-").tempdir().expect("a temporary directory"),
             namespace: namespace(),
             daemon: None,
             servers: Vec::new(),
-            flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
-            program: program.to_owned(),
+            flags: Vec::new(),
+            program: HOIST.to_owned(),
             disk: None,
-        };
-        host.start_daemon();
-        host
+        }
     }
 
     /// Starts a daemon on a disk of its own; see [`Self::move_to_empty_disk`].
@@ -280,7 +285,7 @@ impl TestHost {
 
     fn unmount_all(&self) {
         let root = self.path().display().to_string();
-        let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+        let mounts = fs::read_to_string("/proc/thread-self/mounts").unwrap_or_default();
         for point in mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)).filter(|p| p.starts_with(&root)) {
             let _ = Command::new("umount").args(["-l", point]).status();
         }
@@ -390,7 +395,7 @@ impl TestHost {
         let connected = |line: &&str| line.contains("veth") && line.contains(" master ");
         found.extend(links.lines().filter(connected).map(|line| format!("link: {line}")));
         let root = self.path().display().to_string();
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default();
         let namespaces = self.run_root().join("netns").display().to_string();
         // The daemon's tmpfs for secrets stays after its first use.
         let secrets = format!("{} ", self.run_root().join("secrets").display());
@@ -472,6 +477,14 @@ pub fn run(command: &mut Command) -> CommandOutput {
     wait::record(format_args!("$ {program} {arguments:?}\n{stdout}{stderr}(exit code {code})"));
 
     CommandOutput { code, stdout, stderr }
+}
+
+/// Returns the id and time of the commit that the binary under test reports, if it knows one.
+pub fn source_commit() -> Option<(String, String)> {
+    let format = "{{.Client.GitCommit}} {{.Client.BuildTime}}";
+    let shown = run(Command::new(HOIST).args(["--host", "unix:///dev/null", "version", "--format", format])).stdout;
+    let (id, time) = shown.trim().split_once(' ')?;
+    Some((id.to_owned(), time.to_owned()))
 }
 
 /// Returns the number of CPUs that the queue can assign on this machine.

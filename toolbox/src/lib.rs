@@ -52,6 +52,11 @@ pub use disk_reservation::DiskReservation;
 ///
 /// The future is `Send`, except with `#[boxed(local)]`.
 pub use hoist_macros::boxed;
+/// Expands to the id and time of the commit that is being compiled, with a space between them, or to an empty text.
+///
+/// A new commit recompiles only the target that uses this. With a build script it would recompile the whole package,
+/// including its tests.
+pub use hoist_macros::source_commit;
 pub use path_match::path_match;
 pub use percent::{URL_UNRESERVED, percent_encode};
 pub use replace::{AtomicWrite, remove_temporaries};

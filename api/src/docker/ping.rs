@@ -8,6 +8,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, header},
     response::IntoResponse,
 };
+use hoist_proto::source::SourceCommit;
 
 use crate::{
     ApiState,
@@ -38,7 +39,13 @@ pub async fn ping(State(state): State<ApiState>) -> impl IntoResponse {
 /// `GET /version`.
 pub async fn version() -> Json<SystemVersionResponse> {
     let kernel = kernel();
-    let details = BTreeMap::from([
+    let commit = SourceCommit::current();
+    let source = BTreeMap::from([
+        ("GitCommit".to_owned(), commit.id.to_owned()),
+        ("BuildTime".to_owned(), commit.time.to_owned()),
+    ]);
+
+    let mut details = BTreeMap::from([
         ("ApiVersion".to_owned(), ApiVersion::NEWEST.to_string()),
         ("MinAPIVersion".to_owned(), ApiVersion::OLDEST.to_string()),
         ("Os".to_owned(), "linux".to_owned()),
@@ -46,24 +53,23 @@ pub async fn version() -> Json<SystemVersionResponse> {
         ("KernelVersion".to_owned(), kernel.clone()),
         ("Experimental".to_owned(), "false".to_owned()),
     ]);
+    details.extend(source.clone());
+
     let number = hoist_docker::DOCKER_VERSION.to_owned();
-    let own = ComponentVersion {
-        name: "Hoist".to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        details: BTreeMap::new(),
-    };
+    let own =
+        ComponentVersion { name: "Hoist".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned(), details: source };
     Json(SystemVersionResponse {
         platform: PlatformName { name: "Hoist".to_owned() },
         components: vec![ComponentVersion { name: "Engine".to_owned(), version: number.clone(), details }, own],
         version: number,
         api_version: ApiVersion::NEWEST.to_string(),
         min_api_version: ApiVersion::OLDEST.to_string(),
-        git_commit: String::new(),
+        git_commit: commit.id.to_owned(),
         go_version: String::new(),
         os: "linux".to_owned(),
         arch: architecture().to_owned(),
         kernel_version: kernel,
-        build_time: String::new(),
+        build_time: commit.time.to_owned(),
     })
 }
 

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use hoist_compose::model::hoist_keys::KeyError;
 use hoist_compose::model::{Project, Service, hoist_keys};
 use hoist_proto::{
-    label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE, STACK, STACK_IMAGE},
+    label::{COMPOSE_VERSION, CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE, STACK, STACK_IMAGE},
     spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
 };
 use hoist_toolbox::json::digest;
@@ -131,8 +131,6 @@ impl ConversionErrors {
     }
 }
 
-const COMPOSE_VERSION_LABEL: &str = "com.docker.compose.version";
-
 /// Returns the records that the project describes, or all errors in it.
 pub fn convert(project: &Project, chosen: &[String], inputs: &ConversionInputs) -> Result<DesiredProject, Vec<String>> {
     let mut problems = ConversionErrors::default();
@@ -186,7 +184,7 @@ fn one_service(
     labels.insert("com.docker.compose.project.working_dir".into(), working_dir.clone());
     labels.insert("com.docker.compose.project.config_files".into(), config_files.join(","));
     labels.insert(ONE_OFF.into(), "False".into());
-    labels.insert(COMPOSE_VERSION_LABEL.into(), env!("CARGO_PKG_VERSION").into());
+    labels.insert(COMPOSE_VERSION.into(), env!("CARGO_PKG_VERSION").into());
     labels.insert(DEPENDS_ON.into(), depends_on_label(service));
     let task = TaskSpec {
         container,
@@ -312,7 +310,7 @@ fn resource_labels(
     let mut labels: BTreeMap<String, String> = own.collect();
     labels.insert(PROJECT.into(), project.to_owned());
     labels.insert(format!("com.docker.compose.{kind}"), key.to_owned());
-    labels.insert(COMPOSE_VERSION_LABEL.into(), env!("CARGO_PKG_VERSION").into());
+    labels.insert(COMPOSE_VERSION.into(), env!("CARGO_PKG_VERSION").into());
     labels.insert(CONFIG_HASH.into(), digest(definition));
     labels
 }

@@ -22,7 +22,7 @@ const NODE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}} {{if .Self}}*{{else}} {{end}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
     quiet: "{{.ID}}",
-    may_drop: &["EngineVersion", "ID"],
+    may_drop: &["ID", "EngineVersion"],
 };
 
 /// Lists nodes.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use hoist_docker::{ApiVersion, DOCKER_VERSION};
+use hoist_proto::source::SourceCommit;
 
 use crate::{
     CommandResult, Context, Exit,
@@ -40,6 +41,8 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
             std::env::consts::OS,
             arch()
         );
+        out.push_str(&source_lines(&client));
+
         if failure.is_none() {
             out.push_str("\nServer: Hoist\n");
             for (label, key) in
@@ -54,6 +57,8 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
                 };
                 out.push_str(&format!(" {:<14} {value}\n", format!("{label}:")));
             }
+            out.push_str(&source_lines(&server));
+
             for component in server["Components"].as_array().into_iter().flatten().skip(1) {
                 out.push_str(&format!(
                     " {}:\n  Version:      {}\n",
@@ -73,17 +78,24 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
 /// Returns the client's version for `version` and `info`.
 pub fn client(cx: &Context) -> Value {
     let newest = ApiVersion::NEWEST.to_string();
+    let commit = SourceCommit::current();
     json!({
         "Version": DOCKER_VERSION,
         "ApiVersion": newest,
         "DefaultAPIVersion": newest,
-        "GitCommit": "",
+        "GitCommit": commit.id,
         "GoVersion": "",
         "Os": std::env::consts::OS,
         "Arch": arch(),
-        "BuildTime": "",
+        "BuildTime": commit.time,
         "Context": cx.name,
     })
+}
+
+/// Returns the lines with the commit and the date of a client's or a daemon's version.
+fn source_lines(version: &Value) -> String {
+    let field = |key: &str| version[key].as_str().filter(|text| !text.is_empty()).unwrap_or("unknown");
+    format!(" Git commit:    {}\n Commit date:   {}\n", field("GitCommit"), field("BuildTime"))
 }
 
 fn text(value: &Value) -> String {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_convert::DesiredService;
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
-    label::CONFIG_HASH,
+    label::{COMPOSE_VERSION, CONFIG_HASH},
     protocol::Protocol,
     spec::{
         ContainerSpec, FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, SentFiles,
@@ -290,6 +290,7 @@ fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String
     let [before, after] = [before, after].map(|spec| {
         let mut spec = spec.clone();
         spec.labels.remove(CONFIG_HASH);
+        spec.labels.remove(COMPOSE_VERSION);
         serde_json::to_value(spec).unwrap_or_default()
     });
     let keys = [&before, &after].into_iter().filter_map(|spec| spec.as_object()).flat_map(|spec| spec.keys());
