@@ -4,6 +4,8 @@
 //! manager that receives a feature of a later version stops, as a real older binary would. With
 //! `HOIST_EARLIER_BUILD=/path/to/hoist`, a real older binary is used.
 
+mod busy_lab;
+
 use crate::support::{
     HOIST, TestHost,
     cluster::{TestCluster, address},
