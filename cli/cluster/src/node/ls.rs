@@ -22,7 +22,7 @@ const NODE_LIST: ListLayout<'_> = ListLayout {
     ],
     columns: "{{.ID}} {{if .Self}}*{{else}} {{end}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
     quiet: "{{.ID}}",
-    may_drop: &["ID", "EngineVersion"],
+    may_drop: &["EngineVersion", "ID"],
 };
 
 /// Lists nodes.
@@ -31,8 +31,15 @@ pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
     let mut nodes: Vec<Node> = cx.client.get("/nodes").query_opt("filters", filters(&args.filters)?).answer().await?;
     let swarm = cx.client.info().await?.swarm;
     nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
+
+    // During an upgrade, a narrow terminal shows the versions rather than the ids.
+    let mut layout = NODE_LIST;
+    if nodes.iter().any(|node| node.description.engine.engine_version != env!("CARGO_PKG_VERSION")) {
+        layout.may_drop = &["ID", "EngineVersion"];
+    }
+
     let rows = nodes.into_iter().map(|node| row(node, &swarm)).collect();
-    NODE_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    layout.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
