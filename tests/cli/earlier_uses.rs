@@ -103,10 +103,14 @@ fn env_file_of_the_current_directory_names_a_new_project_but_renames_no_existing
     below("down -v");
     assert_eq!(volumes(&host), ["shop_cache"]);
 
+    // Removing the second project again leaves the first alone.
+    below("down -v");
+    below("compose rm -sf");
+
     // Only the project's own name exists: first with containers, then with nothing but its volume.
     below("compose exec web touch /cache/kept");
     assert!(below("compose config").contains("name: shop\n"));
-    below("down -v");
+    below("down -p shop");
     below("up -d");
     assert_eq!(below("compose exec web ls /cache"), "kept\n");
     assert_eq!(volumes(&host), ["shop_cache"]);
@@ -127,6 +131,10 @@ fn env_file_with_files_and_name_starts_a_second_project_unless_the_first_is_from
     let labels = "--label com.docker.compose.project=shop --label com.docker.compose.version=0.1.0";
     hoist(&host, &format!("volume create {labels} shop_cache")).ok();
     hoist_in(&host, "staging", "up -d").ok();
+    assert_eq!(volumes(&host), ["shop_cache"]);
+
+    hoist_in(&host, "staging", "down -v").ok();
+    assert_eq!(hoist(&host, "ps -aq").ok(), "");
     assert_eq!(volumes(&host), ["shop_cache"]);
 }
 

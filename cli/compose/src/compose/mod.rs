@@ -84,7 +84,7 @@ pub async fn up(context: &Context, command: UpCommand) -> CommandResult {
 #[hoist_toolbox::boxed(local)]
 pub async fn down(context: &Context, command: DownCommand) -> CommandResult {
     with_style(context, &command.project, async |context| {
-        let project = select_project(context, &command.project).await;
+        let project = existing::select_project_to_remove(context, &command.project).await;
         lifecycle::down(context, &project, &command.down).await
     })
     .await
@@ -116,6 +116,9 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
 
     let project = &match command {
         ComposeCommand::Ls(_) | ComposeCommand::Version(_) => args.project.clone(),
+        ComposeCommand::Down(_) | ComposeCommand::Rm(_) => {
+            existing::select_project_to_remove(context, &args.project).await
+        }
         // Printing the files must not start a daemon.
         ComposeCommand::Config(_) if context.client.autostart().is_some() => {
             let mut passive = context.clone();
