@@ -96,7 +96,7 @@ fn wait_for_traffic(cluster: &TestCluster) {
 fn start_lab(earlier: &str) -> TestCluster {
     let mut cluster = TestCluster::new(0);
     for _ in 0..NODES {
-        cluster.add_host(TestHost::of(earlier, &[])).busybox();
+        cluster.add_host(TestHost::of(earlier, &[]));
     }
     cluster.init(&[]);
     for node in 1..NODES {
@@ -104,7 +104,14 @@ fn start_lab(earlier: &str) -> TestCluster {
     }
     cluster.wait_for(0, NODES, NODES);
 
+    // Each import has another id, and `up` replaces the tasks if the leader has another image under their image's name.
     let host = &cluster.hosts[0];
+    host.busybox();
+    host.hoist(&["save", "-o", "image.tar", "busybox"]).ok();
+    for other in &cluster.hosts[1..] {
+        other.hoist(&["load", "-i", host.path().join("image.tar").to_str().unwrap()]).ok();
+    }
+
     let import = postgres::import_arguments(host.path(), "postgres");
     host.other(earlier, &import.iter().map(String::as_str).collect::<Vec<_>>()).ok();
     host.write("compose.yaml", &PROJECT.replace("DATABASE_NODE", &cluster.node_id(1)));
