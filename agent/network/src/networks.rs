@@ -43,6 +43,10 @@ const HOST_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum time between two checks, because a starting firewall makes many changes at once.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long the connections to a lost peer get to finish. Its machine may still work, and a client that waits for an
+/// answer would never notice the reset. A longer time would delay the clients of a machine that is really gone.
+const LOST_PEER_DRAIN_PERIOD: Duration = Duration::from_secs(1);
+
 /// How many networks are removed in one change. Containers can start between two changes.
 const NETWORKS_PER_REMOVAL: usize = 100;
 
@@ -187,8 +191,7 @@ impl Networks {
     /// [`Error::Overlay`] when the network does not span machines.
     #[hoist_toolbox::boxed]
     pub async fn change_peers(&self, network: &str, come: Vec<OverlayPeer>, gone: Vec<String>) -> Result<(), Error> {
-        let network = network.to_owned();
-        self.with(move |core| core.change_peers(&network, come, &gone)).await
+        self.update_peers(network, come, move |core, network, come| core.change_peers(network, come, &gone)).await
     }
 
     /// Replaces all containers on other machines; those not in `all` are removed.
@@ -197,8 +200,33 @@ impl Networks {
     /// The same errors as [`change_peers`](Self::change_peers).
     #[hoist_toolbox::boxed]
     pub async fn replace_peers(&self, network: &str, all: Vec<OverlayPeer>) -> Result<(), Error> {
+        self.update_peers(network, all, NetworkCore::replace_peers).await
+    }
+
+    /// Applies reported peers, and resets the connections to those that are lost after [`LOST_PEER_DRAIN_PERIOD`].
+    async fn update_peers(
+        &self,
+        network: &str,
+        reported: Vec<OverlayPeer>,
+        apply: impl FnOnce(&mut NetworkCore, &str, Vec<OverlayPeer>) -> Result<(), Error> + Send + 'static,
+    ) -> Result<(), Error> {
         let network = network.to_owned();
-        self.with(move |core| core.replace_peers(&network, all)).await
+        let networks = self.clone();
+        let runtime = tokio::runtime::Handle::current();
+
+        // The reset is scheduled as part of the change, which continues even if the caller is dropped.
+        self.with(move |core| {
+            let lost = core.newly_lost(&network, &reported);
+            let applied = apply(core, &network, reported);
+            if let Some(lost) = lost {
+                runtime.spawn(async move {
+                    tokio::time::sleep(LOST_PEER_DRAIN_PERIOD).await;
+                    networks.with(move |core| core.reset_connections_to(&lost)).await;
+                });
+            }
+            applied
+        })
+        .await
     }
 
     /// Updates the services of a network that spans machines: `come` are new or changed ones, `gone` the ids of removed

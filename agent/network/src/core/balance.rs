@@ -12,7 +12,24 @@ use crate::model::{Endpoint, OverlayPeer};
 use crate::netlink::NetlinkError;
 use crate::netns;
 
+/// Members of a network that get no new connections because their node is down, and whose old ones are to be reset.
+pub(crate) struct LostPeers {
+    /// The network's id.
+    network: String,
+    peers: Vec<OverlayPeer>,
+}
+
 impl NetworkCore {
+    /// Returns those of `reported` that are lost and not known as such yet. Must be called before they are applied.
+    pub(crate) fn newly_lost(&self, network: &str, reported: &[OverlayPeer]) -> Option<LostPeers> {
+        let network = self.find(network).ok()?.network.id.clone();
+        let known = &self.tunnel_of(&network)?.peers;
+
+        let lost = reported.iter().filter(|peer| peer.lost && peer.node.is_some() && known.get(&peer.id) != Some(peer));
+        let peers: Vec<OverlayPeer> = lost.cloned().collect();
+        (!peers.is_empty()).then_some(LostPeers { network, peers })
+    }
+
     /// Updates the members behind the virtual addresses of these services, in all containers of the network.
     pub(super) fn balance(&mut self, network: &str, services: &BTreeSet<String>) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
@@ -26,12 +43,18 @@ impl NetworkCore {
         ))
     }
 
-    /// Makes the kernel forget the balanced connections to these members. Their next packets go to another member, which
-    /// resets them, instead of waiting for a machine that is gone.
-    pub(super) fn reset_connections_to(&mut self, network: &str, members: &[IpAddr]) {
+    /// Makes the kernel forget the balanced connections to lost members, except those that have returned. Their next
+    /// packets go to another member, which resets them, instead of waiting for a machine that is gone.
+    pub(crate) fn reset_connections_to(&mut self, lost: &LostPeers) {
+        let network = lost.network.as_str();
+        let Some(tunnel) = self.tunnel_of(network) else { return };
+        let still_lost = lost.peers.iter().filter(|peer| tunnel.peers.get(&peer.id).is_none_or(|now| now.lost));
+        let members: Vec<IpAddr> = still_lost.flat_map(|peer| peer.addresses.iter().copied()).collect();
         if members.is_empty() {
             return;
         }
+        tracing::info!(network, addresses = ?members, "resetting the connections to tasks on a node that is down");
+
         let on_network = self
             .containers
             .values()
@@ -40,7 +63,8 @@ impl NetworkCore {
         let in_containers = namespaces.map(|live| netns::run_in_namespace(live.namespace.as_fd(), Conntrack::open));
         // The machine's own namespace has the connections of the routing mesh.
         for connections in in_containers.chain([Conntrack::open()]) {
-            if let Err(error) = connections.and_then(|mut connections| Ok(connections.delete_by_reply_source(members)?))
+            if let Err(error) =
+                connections.and_then(|mut connections| Ok(connections.delete_by_reply_source(&members)?))
             {
                 tracing::warn!(%error, "cannot reset the connections to a task on a node that is down");
             }

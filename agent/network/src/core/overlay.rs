@@ -316,7 +316,7 @@ impl NetworkCore {
         let Self { networks, rtnl, directory, secure, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let mut changes = PeerChanges::default();
-        let (mut machines, mut lost, mut unreachable) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut machines, mut lost) = (Vec::new(), Vec::new());
         for id in gone {
             if let Some(peer) = tunnel.peers.remove(id) {
                 lost.extend(machine(&peer));
@@ -328,9 +328,6 @@ impl NetworkCore {
                 continue;
             }
             machines.extend(machine(&peer));
-            if peer.lost && peer.node.is_some() {
-                unreachable.extend(&peer.addresses);
-            }
             if let Some(before) = tunnel.peers.remove(&peer.id) {
                 lost.extend(machine(&before).filter(|before| machine(&peer) != Some(*before)));
                 tunnel.withdraw(&network, directory, &before, &mut changes);
@@ -343,10 +340,7 @@ impl NetworkCore {
             .map_err(refused(format!("change the members of network {} on other machines", network.spec.name)));
         let told = met.and(told);
         let told = told.and(self.change_machines(&network, &machines, &lost));
-        let told = told.and(self.balance(&network.id, &changes.unbalanced));
-        // Reset connections after the balancing was updated, so that their next packets go to another member.
-        self.reset_connections_to(&network.id, &unreachable);
-        told
+        told.and(self.balance(&network.id, &changes.unbalanced))
     }
 
     pub(crate) fn replace_peers(&mut self, name: &str, all: Vec<OverlayPeer>) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 //! Networks that span two machines, each with its own daemon.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use hoist_network::{
     AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Overlay, OverlayPeer, Sandbox, VirtualService,
@@ -241,6 +241,45 @@ fn virtual_ip_reaches_serving_tasks_on_any_node() {
         assert_eq!(resolve(&near, "web."), "");
         assert!(near.run(support::nft).contains("table inet hoist-services"));
         assert!(!near.run(support::nft).contains("10.20.3.200"));
+        other.end();
+    });
+}
+
+#[test]
+fn connections_to_a_lost_task_get_a_second_before_they_are_reset() {
+    machine(async |machine| {
+        let other = RemoteTestMachine::new(machine.root.join("other"));
+        let networks = machine.networks().await;
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(), overlay(REMOTE_NODE_IP))).unwrap();
+        let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
+        let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
+        other.on(other.networks.change_peers("wide", vec![peer("near", LOCAL_NODE_IP, 2)], Vec::new())).unwrap();
+
+        let serving = task("far", Some(REMOTE_NODE_IP), 3);
+        let lost = OverlayPeer { serving: false, lost: true, ..serving.clone() };
+        networks.change_services("wide", vec![web()], Vec::new()).await.unwrap();
+        networks.change_peers("wide", vec![serving.clone(), task("near", None, 2)], Vec::new()).await.unwrap();
+        let mut held = near.connect("10.20.3.3:82", "10.20.3.200:82", &far);
+
+        let on_paused_clock = move || {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+            let report = |peer: &OverlayPeer, millis_to_pass: u64| {
+                runtime.block_on(async {
+                    networks.change_peers("wide", vec![peer.clone()], Vec::new()).await.unwrap();
+                    tokio::time::sleep(Duration::from_millis(millis_to_pass)).await;
+                });
+            };
+
+            report(&lost, 900);
+            assert!(!held.is_reset(), "a request in progress can finish");
+            report(&OverlayPeer { serving: false, ..serving }, 2000);
+            assert!(!held.is_reset(), "its node has come back in time");
+            report(&lost, 1100);
+            assert!(held.is_reset());
+        };
+        tokio::task::spawn_blocking(on_paused_clock).await.unwrap();
         other.end();
     });
 }

@@ -117,6 +117,20 @@ impl EchoConnection {
         self.near.read_exact(&mut buffer).unwrap();
         String::from_utf8(buffer).unwrap()
     }
+
+    /// Sends a byte to the other end; returns whether a reset comes back instead of the byte.
+    pub fn is_reset(&mut self) -> bool {
+        let mut far = self.far.try_clone().unwrap();
+        std::thread::spawn(move || far.read_exact(&mut [0]).and_then(|()| far.write_all(b"?")));
+
+        self.near.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        // A delayed acknowledgement may have provoked the reset already.
+        match self.near.write_all(b"?").and_then(|()| self.near.read_exact(&mut [0])) {
+            Ok(()) => false,
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => true,
+            Err(error) => panic!("neither an answer nor a reset: {error}"),
+        }
+    }
 }
 
 /// A handle for running code inside a network namespace.
