@@ -1,5 +1,7 @@
 //! Overlay networks: names, virtual addresses and load balancing between containers on any nodes.
 
+mod silent_nodes;
+
 use std::collections::BTreeSet;
 
 use crate::support::{self, cluster::TestCluster, wait_until};

@@ -235,18 +235,21 @@ impl Dispatcher {
     /// Nodes that have not made contact since this manager became the leader get one grace period. As soon as a node
     /// has missed a heartbeat, its machine is probed; if it does not respond, the node is marked as down before the
     /// grace period is over. Other managers are checked first, because the loss of a manager is the usual reason for a
-    /// new leader.
+    /// new leader. Like a node with a session, such a node is late before it is down, so that its tasks have no requests
+    /// in progress by then.
     pub(crate) async fn watch_nodes(&self, cancel: CancellationToken) -> Result<(), StoreError> {
         let started = Instant::now() + self.down_after();
         let mut first_look = Some((Instant::now() + self.late_after()).min(started));
         // A lost leader has already been silent for as long as the election took.
         let mut managers_look = Some((Instant::now() + self.late_after() - SMALL_CLUSTER_HEARTBEAT / 2).min(started));
+        // Twice the usual time, because the nodes must find the new leader first.
+        let mut silent_are_late = Some(Instant::now() + self.late_after() * 2);
         let mut graced = false;
         let mut probes: JoinSet<(NodeId, bool)> = JoinSet::new();
         loop {
             self.mark_returned().await?;
             let next = self.sessions().values().map(|s| s.late.map_or(s.deadline, |late| late.min(s.deadline))).min();
-            let waits = [next, managers_look, first_look, (!graced).then_some(started)];
+            let waits = [next, managers_look, first_look, silent_are_late, (!graced).then_some(started)];
             let next = waits.into_iter().flatten().min();
             let timer = async {
                 match next {
@@ -281,6 +284,9 @@ impl Dispatcher {
             if first_look.take_if(|at| *at <= now).is_some() {
                 self.probe(&self.silent(), &mut probes);
             }
+            if silent_are_late.take_if(|at| *at <= now).is_some() {
+                self.mark_silent_as_late().await?;
+            }
             let (mut down, mut late) = (Vec::new(), Vec::new());
             self.sessions().retain(|_, session| {
                 let over = session.deadline <= now;
@@ -300,6 +306,16 @@ impl Dispatcher {
             self.mark(late, |node, _| node.status.late = true).await?;
             self.mark(down, |node, now| set_down(node, now, "the node has not sent a heartbeat for too long")).await?;
         }
+    }
+
+    async fn mark_silent_as_late(&self) -> Result<(), StoreError> {
+        let silent = self.silent();
+        for node in &silent {
+            tracing::info!(%node, "the node has not contacted the new leader; new connections go to other nodes");
+        }
+
+        // A node that registers before this is written is ready, and must stay so.
+        self.mark(silent, |node, _| node.status.late |= node.status.state == NodeState::Unknown).await
     }
 
     /// Returns the nodes that have not contacted this manager since it became the leader.
