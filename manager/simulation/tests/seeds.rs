@@ -10,6 +10,9 @@ fn short() -> SimulationSetup {
 }
 
 /// Runs the seeds in parallel, so that a test takes only as long as one seed.
+///
+/// A change of the managers' timing changes what a seed does. If a test then misses an event that it asserts, add a
+/// seed that has it.
 fn all_hold(setup: &SimulationSetup, seeds: RangeInclusive<u64>) -> SimulationCounts {
     let mut seen = SimulationCounts::default();
     thread::scope(|scope| {
@@ -23,13 +26,13 @@ fn all_hold(setup: &SimulationSetup, seeds: RangeInclusive<u64>) -> SimulationCo
 
 #[test]
 fn invariants_hold_for_sample_seeds() {
-    let seen = all_hold(&short(), 4..=6);
+    let seen = all_hold(&short(), 4..=7);
     assert!(seen.faults > 0 && seen.forced > 0 && seen.jobs > 0 && seen.operations > 0, "{seen:?}");
 }
 
 #[test]
 fn invariants_hold_with_five_managers() {
-    let seen = all_hold(&SimulationSetup { managers: 5, ..short() }, 5..=6);
+    let seen = all_hold(&SimulationSetup { managers: 5, ..short() }, 2..=7);
     assert!(seen.roles > 0 && seen.forced > 0, "{seen:?}");
 }
 
