@@ -221,11 +221,21 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         assert!(wait_until(|| MANAGER_NODES.into_iter().any(is_removed)));
         faults.join().unwrap()
     });
+
+    // A busy machine answers few requests between the faults, so the clients go on until there are enough to check.
+    let is_read = |operation: &&RegisterOperation| matches!(operation.action, RegisterAction::Read(_));
+    let has_enough = wait_until(|| {
+        let history = clients.history.lock().unwrap();
+        let reads = history.iter().filter(is_read).count();
+        let answered = history.iter().filter(|operation| operation.answered.is_some()).count();
+        reads > 10 && answered - reads > 10
+    });
     clients.goes_on.store(false, Ordering::Relaxed);
     threads.into_iter().for_each(|thread| thread.join().unwrap());
 
     let history = || std::mem::take(&mut *clients.history.lock().unwrap());
     let told = format!("seed {seed}, {faults} faults");
+    assert!(has_enough, "{told}: few requests were answered");
     let ready = || {
         let lines = lab.on("m1", &["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"]).stdout;
         let able = lines.lines().filter(|line| line.ends_with("Leader") || line.ends_with("Reachable")).count();
