@@ -222,35 +222,31 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
         faults.join().unwrap()
     });
 
-    // A busy machine answers few requests between the faults, so the clients go on until there are enough to check.
-    let is_read = |operation: &&RegisterOperation| matches!(operation.action, RegisterAction::Read(_));
-    let has_enough = wait_until(|| {
-        let history = clients.history.lock().unwrap();
-        let reads = history.iter().filter(is_read).count();
-        let answered = history.iter().filter(|operation| operation.answered.is_some()).count();
-        reads > 10 && answered - reads > 10
-    });
+    // Only the changes up to here have had faults to survive.
+    let is_change = |operation: &&RegisterOperation| !matches!(operation.action, RegisterAction::Read(_));
+    let is_answered = |operation: &&RegisterOperation| operation.answered.is_some();
+    let acknowledged = clients.history.lock().unwrap().iter().filter(is_change).filter(is_answered).count();
+
+    // Few requests are reads, so on a busy machine the clients go on until there are enough to check.
+    let has_enough = wait_until(|| clients.history.lock().unwrap().iter().filter(|op| !is_change(op)).count() > 10);
     clients.goes_on.store(false, Ordering::Relaxed);
     threads.into_iter().for_each(|thread| thread.join().unwrap());
 
     let history = || std::mem::take(&mut *clients.history.lock().unwrap());
     let told = format!("seed {seed}, {faults} faults");
-    assert!(has_enough, "{told}: few requests were answered");
+    assert!(has_enough, "{told}: few reads were answered");
     let ready = || {
         let lines = lab.on("m1", &["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"]).stdout;
         let able = lines.lines().filter(|line| line.ends_with("Leader") || line.ends_with("Reachable")).count();
         lines.lines().filter(|line| line.starts_with("Ready")).count() == ALL_NODES.len() && able == MANAGER_NODES.len()
     };
     assert!(wait_until(ready), "{told}: not all nodes are back:\n{}", lab.on("m1", &["node", "ls"]).stdout);
-    let is_change = |operation: &&RegisterOperation| !matches!(operation.action, RegisterAction::Read(_));
     for register in 0..REGISTER_COUNT {
         MANAGER_NODES.iter().for_each(|node| clients.read(9, register, node));
     }
     let operations = history();
     let changes = operations.iter().filter(is_change).count();
-    let acknowledged = operations.iter().filter(is_change).filter(|operation| operation.answered.is_some()).count();
     assert!(acknowledged > 10, "{told}: {acknowledged} of {changes} changes were acknowledged");
-    assert!(operations.len() - changes > 10, "{told}: few reads were answered");
     linear::check(&operations).unwrap_or_else(|error| panic!("{told}: {error}"));
     for node in MANAGER_NODES {
         // A manager that is still catching up marks its answers as stale. The first one that is not must be complete.
