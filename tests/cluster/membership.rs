@@ -268,9 +268,17 @@ fn manager_that_lost_its_log_rejoins_as_a_new_voter() {
 #[test]
 fn a_manager_whose_disk_was_full_for_long_catches_up() {
     let mut cluster = TestCluster::new(3);
-    cluster.hosts[2].kill_daemon();
-    let disk = TestDisk::tmpfs(&cluster.hosts[2].data_root().join("cluster"), "4m");
-    cluster.hosts[2].start_daemon();
+    let mut move_log = |index: usize, size: &str| {
+        let host = &mut cluster.hosts[index];
+        host.kill_daemon();
+        let disk = TestDisk::tmpfs(&host.data_root().join("cluster"), size);
+        host.start_daemon();
+        disk
+    };
+    // Beside other tests, a sync of the machine's disk can last as long as the election timeout. A manager whose log is in
+    // memory would then take over from those that wait for it.
+    let _large_disks = [move_log(0, "200m"), move_log(1, "200m")];
+    let disk = move_log(2, "4m");
     cluster.init(&[]);
     cluster.join(1, "manager");
     cluster.join(2, "manager");
