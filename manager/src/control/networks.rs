@@ -88,6 +88,13 @@ impl ControlApi {
         Ok(id)
     }
 
+    /// Waits until a new network has its subnets, or until a timeout. Returns a warning in that case.
+    #[hoist_toolbox::boxed]
+    pub async fn wait_for_network(&self, id: &NetworkId) -> Option<String> {
+        let error = networks::wait_for_allocation(&self.inner.store, id).await.err()?;
+        Some(format!("the network cannot be used: {error}"))
+    }
+
     /// Removes a network that no service and no task uses. Waits for users that are being removed, so that a client can
     /// remove a service and then at once its network.
     #[hoist_toolbox::boxed]

@@ -11,12 +11,13 @@ use hoist_store::{RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tonic::Status;
 
 use super::unavailable;
+use crate::networks::wait_for_allocation;
 
 /// How long to wait for an address; a working allocator assigns one much sooner.
 const ADDRESS_ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Finds a network that containers may be attached to by hand, by its name or id.
-pub(super) fn find<'a>(tables: &'a Tables, name: &str) -> Result<Option<&'a ClusterNetwork>, Status> {
+fn find<'a>(tables: &'a Tables, name: &str) -> Result<Option<&'a ClusterNetwork>, Status> {
     let by_id = name.parse().ok().and_then(|id| tables.networks().get(&id));
     let found = by_id.or_else(|| tables.networks().named(name)).filter(|n| n.has_swarm_scope() && !n.removing);
     let Some(network) = found else { return Ok(None) };
@@ -26,6 +27,19 @@ pub(super) fn find<'a>(tables: &'a Tables, name: &str) -> Result<Option<&'a Clus
     Err(Status::permission_denied(format!(
         "network {name} is not manually attachable: create it with --attachable, or run a service on it"
     )))
+}
+
+/// Returns a network that containers may be attached to by hand, once a node can create it. Without its allocation, the
+/// node would create a bridge of that name, whose containers reach no other node.
+pub(super) async fn find_allocated(store: &Store, name: &str) -> Result<Option<ClusterNetwork>, Status> {
+    let id = store.view(|tables| find(tables, name).map(|found| found.map(|network| network.id.clone())))?;
+    let Some(id) = id else { return Ok(None) };
+
+    wait_for_allocation(store, &id).await.map_err(|error| Status::unavailable(error.to_string()))?;
+
+    Ok(store.view(|tables| {
+        tables.networks().get(&id).filter(|network| !network.removing).map(|network| (**network).clone())
+    }))
 }
 
 /// Assigns addresses on a network to a container of a node.
@@ -137,4 +151,63 @@ async fn remove(store: &Store, gone: Vec<AttachmentId>) -> Result<(), StoreError
             Ok(())
         })
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use hoist_proto::{
+        id::NetworkId,
+        spec::{NetworkSpec, OVERLAY_DRIVER},
+    };
+
+    use super::*;
+    use crate::testing::TestControlPlane;
+
+    /// Returns a cluster with the overlay network `new`, which the allocator has not seen yet.
+    async fn with_new_network() -> TestControlPlane {
+        let world = TestControlPlane::new(2).await;
+        world.become_swarm().await;
+
+        let network = ClusterNetwork {
+            id: NetworkId::random(),
+            meta: RecordMeta::default(),
+            spec: NetworkSpec {
+                name: "new".into(),
+                driver: OVERLAY_DRIVER.into(),
+                attachable: true,
+                ..NetworkSpec::default()
+            },
+            project: None,
+            key: None,
+            external: false,
+            removing: false,
+            allocation: None,
+        };
+        world.store.update(|tx| tx.put(network)).await.unwrap();
+        world
+    }
+
+    #[tokio::test]
+    async fn node_gets_a_new_network_only_with_its_allocation() {
+        let world = with_new_network().await;
+        let mut found = pin!(find_allocated(&world.store, "new"));
+        assert!(found.as_mut().now_or_never().is_none());
+
+        world.settle().await;
+
+        assert!(found.await.unwrap().unwrap().allocation.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn network_that_gets_no_allocation_is_refused() {
+        let world = with_new_network().await;
+
+        let refusal = find_allocated(&world.store, "new").await.unwrap_err();
+
+        assert!(refusal.message().contains("have not given it a subnet"), "{refusal}");
+        assert_eq!(find_allocated(&world.store, "other").await.unwrap(), None);
+    }
 }

@@ -329,9 +329,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
 
     async fn find_network(&self, request: Request<FindNetworkRequest>) -> GrpcResult<FindNetworkResponse> {
         self.session_of(&request, &request.get_ref().session_id)?;
-        let name = &request.get_ref().name;
-        let network = self.inner.store.view(|tables| attach::find(tables, name).map(|found| found.map(json)))?;
-        Ok(Response::new(FindNetworkResponse { network: network.unwrap_or_default() }))
+        let network = attach::find_allocated(&self.inner.store, &request.get_ref().name).await?;
+        Ok(Response::new(FindNetworkResponse { network: network.as_ref().map(json).unwrap_or_default() }))
     }
 
     async fn attach(&self, request: Request<AttachRequest>) -> GrpcResult<AttachResponse> {

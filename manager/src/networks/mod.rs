@@ -1,10 +1,12 @@
 //! Queries about networks that span nodes: the routing mesh, its ports, and subnets.
 
+mod allocation;
 pub(crate) mod mesh;
 mod subnets;
 
 use hoist_store::Tables;
 
+pub(crate) use allocation::wait_for_allocation;
 pub(crate) use subnets::{allocate, overlap, plan};
 
 /// Whether networks can span nodes at all: a single machine has only local ones.

@@ -157,15 +157,22 @@ pub(super) async fn create(
     let driver = if spec.driver.is_empty() { "bridge".to_owned() } else { spec.driver };
     let mut spec = NetworkSpec { ingress, driver, ..spec };
 
-    let mut warning = String::new();
+    let mut warnings = Vec::new();
     if spec.driver == OVERLAY_DRIVER && (spec.config_only || spec.config_from.is_some()) {
-        warning.push_str("--config-from and --config-only are ignored for overlay networks; use --subnet and --opt");
+        warnings.push(
+            "--config-from and --config-only are ignored for overlay networks; use --subnet and --opt".to_owned(),
+        );
         spec.config_only = false;
         spec.config_from = None;
     }
 
-    let id = state.control()?.create_network(spec.clone()).await?;
+    let control = state.control()?;
+    let id = control.create_network(spec.clone()).await?;
     publish(state, "create", id.as_str(), &spec);
+
+    // Clients read the subnets at once.
+    warnings.extend(control.wait_for_network(&id).await);
+    let warning = warnings.join("; ");
     Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: id.to_string(), warning })))
 }
 
