@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    error::Error as _,
     net::IpAddr,
     sync::{Mutex, PoisonError},
 };
@@ -21,6 +22,8 @@ use tonic::Status;
 use super::EngineMachine;
 use crate::ManagerConnection;
 
+const NO_MANAGER_MESSAGE: &str = "no manager of the cluster responds";
+
 /// The session for requests to the manager, and the manually connected containers.
 #[derive(Debug, Default)]
 pub(super) struct NetworkAttachments {
@@ -32,7 +35,7 @@ pub(super) struct NetworkAttachments {
 impl NetworkAttachments {
     pub(super) fn session(&self) -> Result<(DispatcherClient<ManagerConnection>, String), String> {
         let session = self.session.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        session.ok_or_else(|| "no manager of the cluster responds".to_owned())
+        session.ok_or_else(|| NO_MANAGER_MESSAGE.to_owned())
     }
 
     pub(super) fn open(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
@@ -59,8 +62,9 @@ impl std::fmt::Debug for EngineMachine {
     }
 }
 
+/// Returns a manager's reason for a refusal. An error with a source comes from the connection instead, and says little.
 fn told(error: Status) -> String {
-    error.message().to_owned()
+    if error.source().is_some() { NO_MANAGER_MESSAGE.to_owned() } else { error.message().to_owned() }
 }
 
 impl EngineMachine {
@@ -154,5 +158,17 @@ impl ClusterNetworkProvider for EngineMachine {
                 tracing::debug!("cannot report that a container has left a network: {}", error.message());
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broken_connection_is_reported_as_a_missing_manager() {
+        let broken = Status::from_error(Box::new(std::io::Error::other("http2 error")));
+        assert_eq!(told(broken), NO_MANAGER_MESSAGE);
+        assert_eq!(told(Status::permission_denied("not attachable")), "not attachable");
     }
 }
