@@ -283,14 +283,15 @@ fn a_manager_whose_disk_was_full_for_long_catches_up() {
     cluster.join(1, "manager");
     cluster.join(2, "manager");
     cluster.wait_for(0, 3, 3);
-    // Write more than its disk can hold and than the others keep in their logs, so that it needs a snapshot.
+    // Write more than its disk can hold and than the others keep in their logs, so that it needs a snapshot. A manager
+    // answers nobody while it handles an entry, and on busy CPUs a debug build needs a whole election timeout for 100 KiB.
     let file = cluster.hosts[0].path().join("noise");
-    let mut noise = vec![0; 100 << 10];
+    let mut noise = vec![0; 25 << 10];
     fastrand::Rng::with_seed(7).fill(&mut noise);
     std::fs::write(&file, noise).unwrap();
     let file = file.display().to_string();
     let host = &cluster.hosts[0];
-    for _ in 0..60 {
+    for _ in 0..200 {
         host.hoist(&["config", "create", "noise", &file]).ok();
         host.hoist(&["config", "rm", "noise"]).ok();
     }
