@@ -57,6 +57,6 @@ fn snakemake_runs_a_workflow_and_retries_what_fails() {
     let often = ["--slurm-init-seconds-before-status-checks", "1", "--seconds-between-status-checks", "1"];
     run(lab.command("snakemake").args(options).args(often)).ok();
     assert_eq!(fs::read_to_string(lab.host.path().join("report.txt")).unwrap(), "sum: 14\n");
-    let states = lab.host.hoist(&["sacct", "-XnP", "--format=State"]).ok();
+    let states = lab.host.hoist(&["sacct", "-XnP", "-S", "2020-01-01", "--format=State"]).ok();
     assert_eq!(states, "FAILED\nCOMPLETED\nCOMPLETED\n");
 }

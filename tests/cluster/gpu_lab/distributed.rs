@@ -67,7 +67,8 @@ fn snakemake_runs_as_a_job_that_submits_its_steps() {
         --default-resources slurm_extra=\"'--nodelist=m1'\"";
     lab.sbatch("--nodelist=w1", script).ok();
     assert_eq!(lab.ann("cat report.txt").ok(), "sum: 14\n");
-    let jobs = lab.ann("sacct -XnP --format=User,State,NodeList").ok();
+    // Without -S, the jobs that ended before midnight would be missing.
+    let jobs = lab.ann("sacct -XnP -S 2020-01-01 --format=User,State,NodeList").ok();
     assert_eq!(jobs, "ann|COMPLETED|w1\nann|FAILED|m1\nann|COMPLETED|m1\nann|COMPLETED|m1\n");
 }
 

@@ -68,7 +68,7 @@ fn an_admin_drains_a_node_or_a_gpu_without_killing_its_job() {
     lab.user("bob", "m1", &format!("{drain}; hoist gpu drain --node w1 lab.example/gpu=0")).ok();
     assert_eq!(lab.ann("sinfo -h -p shell -n w1 -o %T").ok(), "draining\n");
     lab.ann("sbatch -w w1 --gpus=1 --wrap true; sbatch -w w1 --gpus=2 --wrap true; touch go").ok();
-    let states = "sacct -XnP --format=State";
+    let states = "sacct -XnP -S 2020-01-01 --format=State";
     lab.wait_for(states, "COMPLETED\nPENDING\nPENDING\n");
     assert_eq!(lab.ann("hoist job show 1 --format '{{.Attempts}}'").ok(), "1\n");
     lab.user("bob", "m1", "scontrol update NodeName=w1 State=RESUME").ok();

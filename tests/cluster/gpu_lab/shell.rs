@@ -75,7 +75,7 @@ fn the_output_and_the_state_say_why_a_job_was_killed() {
     let late = lab.sbatch("\n#HOIST --time 1s", "sleep 60");
     assert!(late.code != 0 && late.stdout.contains("DUE TO TIME LIMIT"), "{late:?}");
     assert_eq!(lab.sbatch("", "exit 255").code, 255);
-    assert_eq!(lab.ann("sacct -XnP --format=State").ok(), "OUT_OF_MEMORY\nTIMEOUT\nFAILED\n");
+    assert_eq!(lab.ann("sacct -XnP -S 2020-01-01 --format=State").ok(), "OUT_OF_MEMORY\nTIMEOUT\nFAILED\n");
     assert_eq!(lab.ann("sacct -XnP -j 3 --format=ExitCode").ok(), "255:0\n");
 }
 
