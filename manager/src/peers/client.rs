@@ -101,6 +101,17 @@ impl RaftPeers {
         }
     }
 
+    /// Drops a message that cannot be sent. Raft repeats what is still needed, except for a snapshot: until it hears that
+    /// one has arrived or failed, it sends that peer no more entries.
+    fn discard(&self, message: &Message) {
+        if message.get_msg_type() == MessageType::MsgSnapshot
+            && let Some(raft) = self.inner.raft.get()
+        {
+            tracing::debug!(id = message.to, "dropping a snapshot for a manager that cannot be reached");
+            raft.snapshot_sent(message.to, false);
+        }
+    }
+
     fn queue(&self, id: u64) -> mpsc::Sender<Message> {
         let mut queues = self.inner.queues.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.entry(id).or_insert_with(|| {
@@ -138,8 +149,10 @@ impl RaftPeers {
             self.unreachable(id);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_RECONNECT_DELAY);
-            // Queued messages are outdated by now; raft resends those that are still needed.
-            while queue.try_recv().is_ok() {}
+            // Queued messages are outdated by now.
+            while let Ok(message) = queue.try_recv() {
+                self.discard(&message);
+            }
         }
     }
 
@@ -208,7 +221,8 @@ impl RaftTransport for RaftPeers {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
             let to = message.to;
-            if self.queue(to).try_send(message).is_err() {
+            if let Err(refused) = self.queue(to).try_send(message) {
+                self.discard(&refused.into_inner());
                 self.unreachable(to);
             }
         }
