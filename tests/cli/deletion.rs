@@ -78,3 +78,22 @@ volumes: {files: {}}
     let output = host.hoist(&["up"]).ok();
     assert_eq!(output.matches("files=2000").count(), 4, "{output}");
 }
+
+#[test]
+fn a_second_container_keeps_the_mode_that_a_running_one_gave_an_empty_volume() {
+    let host = TestHost::new();
+    host.busybox();
+    let mode_at = |path: &str| {
+        host.hoist(&["run", "--rm", "-v", &format!("data:{path}"), "busybox", "stat", "-c", "%a", path]).ok()
+    };
+
+    // PostgreSQL's initdb does this before it writes its first file.
+    host.hoist(&["run", "-d", "--name", "first", "-v", "data:/home", "busybox", "sleep", "1000"]).ok();
+    host.hoist(&["exec", "first", "chmod", "700", "/home"]).ok();
+    assert_eq!(mode_at("/home"), "700\n");
+
+    // Permissions that the volume has not had yet still apply, and all do once it is unused.
+    assert_eq!(mode_at("/tmp"), "1777\n");
+    host.hoist(&["rm", "-f", "first"]).ok();
+    assert_eq!(mode_at("/home"), "755\n");
+}

@@ -19,7 +19,7 @@ pub use copy::{CopyError, CopyProgress, TreeSender, TreeSummary, copy_tree, meas
 pub use error::Error;
 pub use first_copy::InitialVolumeCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
-pub use volumes::{StagingDirectory, VolumeStore, subpath};
+pub use volumes::{DirectoryPermissions, StagingDirectory, VolumeStore, subpath};
 
 /// The label of a copied volume, with the [`TreeSummary::fingerprint`] that its source had.
 pub const COPY_FINGERPRINT_LABEL: &str = "hoist.copy.fingerprint";

@@ -50,6 +50,17 @@ struct VolumeEntry {
     running: BTreeSet<String>,
     /// How often a container has mounted it since the daemon started.
     mounts: u64,
+    /// What has been given to the volume's directory since it was last without running containers.
+    permissions_given: Vec<DirectoryPermissions>,
+}
+
+/// The owner and mode that an image has for a volume's directory, or for a `subpath` of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DirectoryPermissions {
+    pub subpath: Option<String>,
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
 }
 
 impl VolumeStore {
@@ -84,7 +95,7 @@ impl VolumeStore {
             let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
             volume.name.clone_from(&name);
             volume.mountpoint = data;
-            entries.insert(name, VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0 });
+            entries.insert(name, VolumeEntry::new(volume));
         }
         Ok(Self { inner: Arc::new(VolumeStoreInner { root, entries: Mutex::new(entries), moves: Mutex::default() }) })
     }
@@ -122,7 +133,7 @@ impl VolumeStore {
             let _ = std::fs::remove_dir_all(&dir);
             return Err(error.into());
         }
-        let entry = VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0 };
+        let entry = VolumeEntry::new(volume);
         let seen = entry.seen();
         entries.insert(name, entry);
         Ok(seen)
@@ -222,6 +233,9 @@ impl VolumeStore {
         local::mount(name, &entry.volume.options, &entry.volume.mountpoint)?;
         // The volume may have been away on another node since the container was created.
         entry.users.insert(container.into());
+        if entry.running.is_empty() {
+            entry.permissions_given.clear();
+        }
         entry.running.insert(container.into());
         entry.mounts += 1;
         Ok(entry.volume.mountpoint.clone())
@@ -258,6 +272,19 @@ impl VolumeStore {
         }
     }
 
+    /// Records that an empty volume is to get an image's permissions. Returns `false` if it has got the same ones while it
+    /// has been in use: a running container may have changed them since, and setting them again would undo that.
+    pub fn note_permissions(&self, name: &str, permissions: DirectoryPermissions) -> bool {
+        let mut entries = self.entries();
+        let Some(entry) = entries.get_mut(name) else { return true };
+
+        let is_new = !entry.permissions_given.contains(&permissions);
+        if is_new {
+            entry.permissions_given.push(permissions);
+        }
+        is_new
+    }
+
     /// Returns the ids of the containers that have the volume mounted.
     pub fn running_users(&self, name: &str) -> BTreeSet<String> {
         self.entries().get(name).map(|entry| entry.running.clone()).unwrap_or_default()
@@ -291,6 +318,10 @@ impl VolumeStore {
 }
 
 impl VolumeEntry {
+    fn new(volume: Volume) -> Self {
+        Self { volume, users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0, permissions_given: Vec::new() }
+    }
+
     fn check_unmounted(&self) -> Result<(), Error> {
         let users: Vec<String> = self.running.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
         if users.is_empty() { Ok(()) } else { Err(Error::InUse { name: self.volume.name.clone(), users }) }

@@ -8,9 +8,9 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use hoist_network::{Endpoint, files};
-use hoist_proto::spec::{FileContent, FileMount, NetworkMode};
+use hoist_proto::spec::{FileContent, FileMount, Mount, NetworkMode};
 use hoist_toolbox::{AtomicWrite, blocking};
-use hoist_volume::InitialVolumeCopy;
+use hoist_volume::{DirectoryPermissions, InitialVolumeCopy};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::network;
@@ -221,24 +221,37 @@ fn current_content(engine: &EngineInner, record: &ContainerRecord, index: usize)
     content
 }
 
-/// Copies the image's contents at `target` into an empty volume.
+/// Copies the image's contents at a mount's target into its empty volume.
 pub(super) async fn populate(
     engine: &EngineInner,
     record: &ContainerRecord,
-    target: &str,
+    mount: &Mount,
     first: InitialVolumeCopy,
 ) -> Result<()> {
+    let target = mount.target.as_str();
     let root = engine.options.images.mount(record.id.as_str(), false).await?;
     let is_temporary = record.spec.auto_remove
         && record.mounts.iter().any(|planned| planned.anonymous && planned.mount.target == target);
     let (target, volume) = (target.to_owned(), first.destination().to_owned());
+    let volumes = engine.options.volumes.clone();
+    let name = mount.source.clone().unwrap_or_default();
+    let subpath = mount.subpath.clone();
+
     let copy = move || -> std::io::Result<()> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let dir = rustix::fs::openat2(&root, target.as_str(), flags, Mode::empty(), ResolveFlags::IN_ROOT)?;
         // The mount is not attached anywhere, so only a path through the descriptor reaches it.
         let from = PathBuf::from(format!("/proc/self/fd/{}/.", dir.as_raw_fd()));
         let meta = fs_err::metadata(&from)?;
-        if fs_err::read_dir(&from)?.next().is_some() {
+
+        let permissions = DirectoryPermissions { subpath, uid: meta.uid(), gid: meta.gid(), mode: meta.mode() };
+        let has_new_permissions = volumes.note_permissions(&name, permissions);
+        let has_files = fs_err::read_dir(&from)?.next().is_some();
+        if !has_files && !has_new_permissions {
+            return Ok(());
+        }
+
+        if has_files {
             copy_dir(&from, first.stage()?, &mut HashMap::new())?;
             // The owner must be right even if the daemon dies after the commit, which changes the times again.
             copy_metadata(&from, &volume, &meta)?;

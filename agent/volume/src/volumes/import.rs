@@ -3,7 +3,7 @@
 //! The copy is written to a hidden directory, verified and synced, and gets the volume's name with one rename. So a
 //! volume is never incomplete, whenever the copy fails or the machine stops.
 
-use std::{collections::BTreeSet, path::Path};
+use std::path::Path;
 
 use hoist_proto::{spec::VolumeSpec, unit::format_bytes};
 
@@ -81,7 +81,7 @@ impl VolumeStore {
             return Ok(entry.seen());
         }
         fs_err::rename(staged, &dir)?;
-        let entry = VolumeEntry { volume: volume.clone(), users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0 };
+        let entry = VolumeEntry::new(volume.clone());
         entries.insert(volume.name.clone(), entry);
         fs_err::File::open(&self.inner.root)?.sync_all()?;
         Ok(volume)
