@@ -3,7 +3,7 @@
 Needs Debian's rsync and restic.
 """
 
-import json, os, shutil, time
+import json, os, shutil, tempfile, time
 from collections.abc import Callable
 
 from compare_base import GroupBase, seconds_until
@@ -12,6 +12,7 @@ FILES, FILE_BYTES, ROUNDS = 20_000, 100_000, 3
 # Rewrites 1 % of the files again and again, and notes the machine's uptime outside of the volume after each.
 WRITER = ("while :; do for n in $$(seq 0 100 19999); do head -c 100000 /dev/urandom >/data/$$((n % 199))/$$n; "
           "read up _ </proc/uptime; echo $$up >>/trace/times; sleep 0.02; done; done")
+TRACES = tempfile.TemporaryDirectory(dir="/dev/shm")
 
 
 def fill(directory: str) -> None:
@@ -29,15 +30,21 @@ def seconds_of(work: Callable[[], object]) -> float:
 
 
 class VolumeGroups(GroupBase):
+    def trace_directory(self, name: str) -> str:
+        """Hoist counts nothing below /dev as a service's data, so this does not keep a volume from moving."""
+        path = f"{TRACES.name}/{name}"
+        os.makedirs(path, exist_ok=True)
+        return path
+
     def writer_project(self, name: str, **more: object) -> str:
-        self.write(f"{name}/trace/times", "")
+        open(f"{self.trace_directory(name)}/times", "w").close()
         service = {"image": "busybox", "init": True, "command": ["sh", "-c", f"until [ -e /data/full ]; do sleep 0.1; done; {WRITER}"],
-                   "volumes": ["data:/data", f"{self.work}/{name}/trace:/trace"], **more}
+                   "volumes": ["data:/data", f"{self.trace_directory(name)}:/trace"], **more}
         return self.write(f"{name}/compose.yaml", json.dumps({"services": {"db": service}, "volumes": {"data": {}}}))
 
     def longest_pause(self, name: str, work: Callable[[], object]) -> tuple[float, float]:
         """Returns the seconds that the work takes, and the longest gap between two of the service's writes meanwhile."""
-        path = f"{self.work}/{name}/trace/times"
+        path = f"{self.trace_directory(name)}/times"
         os.sync()
         os.truncate(path, 0)
         seconds_until(lambda: os.path.getsize(path), 60)
@@ -85,7 +92,7 @@ class VolumeGroups(GroupBase):
                 took, pause = self.longest_pause("move", lambda: hoist("-c", "lab-m1", "volume", "move", "move_data", target))
                 self.table.add("move of 2 GB in 20,000 files", "hoist", took, "s")
                 self.table.add("pause of the service during that move", "hoist", pause, "s")
-                shutil.rmtree(f"{volumes(source)}/.replaced")
+                shutil.rmtree(f"{volumes(source)}/.deleted")
                 source, target = target, source
         finally:
             hoist("lab", "down")

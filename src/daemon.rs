@@ -172,7 +172,7 @@ async fn serve(
     // The value was not set before, so setting it cannot fail.
     let _ = components.state.dashboard.set(dashboard);
     components.state.tasks.spawn(hoist_automation::run(components.state.clone()));
-    hoist_api::expire_replaced_volumes(&components.state);
+    hoist_api::sweep_deleted_volumes(&components.state);
     let mut servers = tokio::task::JoinSet::new();
     if let Some(listener) = metrics {
         servers.spawn_on(listener.serve(components.state.clone(), stop.clone()), requests);

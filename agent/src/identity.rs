@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_proto::id::NodeId;
+use hoist_proto::{id::NodeId, label};
 use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 
@@ -54,7 +54,7 @@ pub(crate) fn former_ids(agent_dir: &Path) -> Vec<String> {
 }
 
 /// Forgets which cluster the saved tasks belong to, after the node has left it. The assignments of its next manager
-/// then decide which of them stay.
+/// then decide which of them stay. The containers of sessions stay in any case, because they have the only copy of their files.
 pub fn forget_cluster(data_root: &Path) -> Result<(), IdentityError> {
     let path = data_root.join("agent").join("assignments.json");
     let bytes = match fs_err::read(&path) {
@@ -65,6 +65,9 @@ pub fn forget_cluster(data_root: &Path) -> Result<(), IdentityError> {
     // An unreadable file counts as empty.
     let Ok(serde_json::Value::Object(mut known)) = json::from_slice(&bytes) else { return Ok(()) };
     known.remove("cluster");
+    if let Some(serde_json::Value::Object(tasks)) = known.get_mut("tasks") {
+        tasks.retain(|_, task| task["spec"]["container"]["labels"].get(label::SESSION).is_none());
+    }
     Ok(write(&path, serde_json::Value::Object(known).to_string().as_bytes())?)
 }
 

@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod agent;
+mod claims;
 mod config;
 mod dispatchers;
 mod engine;

@@ -3,7 +3,8 @@
 use std::io;
 
 use hoist_proto::{
-    spec::{ClusterNetwork, ClusterVolume, NodeDescription, ProxyReport, RouteTable},
+    id::ServiceId,
+    spec::{Claim, ClusterNetwork, ClusterVolume, NodeDescription, ProxyReport, RouteTable},
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use tokio::sync::watch;
@@ -68,6 +69,21 @@ pub trait Machine: Containers {
         std::future::pending().await
     }
 
+    /// Returns what services have written on the machine.
+    fn claims(&self) -> Vec<Claim> {
+        Vec::new()
+    }
+
+    /// Completes when [`Self::claims`] may have changed.
+    async fn wait_for_claims(&self) {
+        std::future::pending().await
+    }
+
+    /// Begins to end the claims of these removed services on paths that users have deleted.
+    fn tidy_claims(&self, removed: Vec<ServiceId>) {
+        let _ = removed;
+    }
+
     /// Returns the ids that the node had before it left a cluster or joined one.
     fn former_ids(&self) -> Vec<String> {
         Vec::new()
@@ -98,7 +114,7 @@ pub trait Machine: Containers {
         let _ = table;
     }
 
-    /// Removes networks and volumes whose records are gone, once no container uses them.
+    /// Removes networks and volumes whose records are gone: networks once no container uses them, volumes now or never.
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {
         let _ = (networks, volumes);
     }

@@ -135,6 +135,7 @@ async fn run_session(
         ended = heartbeats(client.clone(), &session, worker, dispatchers.has_others()) => ended,
         ended = assignments(client.clone(), &session, worker) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
+        ended = worker.inner.claims.send(client.clone(), &session, &**machine) => ended,
         ended = report_inventory(client.clone(), &session, &**machine, inventory) => ended,
         ended = routes::exchange(client.clone(), &session, &**machine) => ended,
         ended = progress(client, &session, worker.progress()) => ended,

@@ -28,5 +28,6 @@ pub(crate) fn task() -> Task {
         checkpoint_on_stop: false,
         replaces: None,
         rejected_on: Vec::new(),
+        is_on_trial: false,
     }
 }

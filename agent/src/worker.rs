@@ -27,6 +27,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     Machine, NetworkChanges, NodeConfig,
+    claims::ClaimReporter,
     progress::ProgressPublisher,
     records::{NodeRecords, NodeRecordsState},
     report::StatusReporter,
@@ -50,6 +51,7 @@ pub(crate) struct WorkerInner {
     pub(crate) records: NodeRecords,
     pub(crate) progress: ProgressPublisher,
     pub(crate) reports: StatusReporter,
+    pub(crate) claims: ClaimReporter,
     pub(crate) withdrawals: WithdrawalClient,
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
@@ -102,6 +104,7 @@ impl Worker {
             records,
             progress,
             reports: StatusReporter::default(),
+            claims: ClaimReporter::default(),
             withdrawals: WithdrawalClient::default(),
             cancel,
             tasks: Mutex::default(),
@@ -331,8 +334,10 @@ impl Worker {
             Some(running) => {
                 running.task.send_if_modified(|known| {
                     let status = std::mem::take(&mut known.status);
-                    let changed =
-                        known.desired != task.desired || known.spec != task.spec || known.signal != task.signal;
+                    let changed = known.desired != task.desired
+                        || known.spec != task.spec
+                        || known.signal != task.signal
+                        || known.is_on_trial != task.is_on_trial;
                     *known = task.clone();
                     // The agent's own status is newer.
                     known.status = status;

@@ -24,10 +24,24 @@ use jiff::SignedDuration;
 use crate::Leader;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const SET_ASIDE_RETRY_DELAY: Duration = Duration::from_secs(10);
 const DRAIN_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 pub(crate) async fn run(leader: &Leader) {
-    tokio::join!(carry_out_moves(leader), drain(leader));
+    tokio::join!(carry_out_moves(leader), drain(leader), set_replaced_copies_aside(leader));
+}
+
+async fn set_replaced_copies_aside(leader: &Leader) {
+    loop {
+        leader.wait_for(|volume: &ClusterVolume| !volume.replaced_on.is_empty()).await;
+        for (name, node) in leader.control.replaced_copies() {
+            if let Err(error) = leader.control.set_copy_aside(&name, &node, leader).await {
+                tracing::warn!(volume = name, %node, error = chain(&error), "cannot set a replaced copy aside");
+                tokio::time::sleep(SET_ASIDE_RETRY_DELAY).await;
+            }
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
 }
 
 async fn carry_out_moves(leader: &Leader) {

@@ -4,8 +4,9 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Service, ServiceLifecycle},
+    spec::{Service, ServiceLifecycle, TaskState, UpdateState},
 };
+use hoist_store::Tables;
 use tokio::time::Instant;
 
 use crate::Leader;
@@ -23,28 +24,49 @@ fn may_sleep(service: &Service) -> bool {
     service.spec.sleep_after.is_some() && service.spec.lifecycle == ServiceLifecycle::Running
 }
 
+/// What a service has to do, apart from requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Duty {
+    /// An update has to be watched, or a service that depends on it runs.
+    Needed,
+    Serving,
+    /// It is asleep, or still starting.
+    NotServing,
+}
+
+fn duty(tables: &Tables, service: &Service) -> Duty {
+    let update = service.update.as_ref().map(|update| update.state);
+    let is_updating = matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
+    let mut dependent_tasks = tables.dependents_of(&service.spec.name).flat_map(|other| tables.tasks_of(&other.id));
+
+    if is_updating || dependent_tasks.any(|task| task.desired <= TaskState::Running && !task.status.state.is_final()) {
+        Duty::Needed
+    } else if tables.tasks_of(&service.id).any(|task| task.status.is_serving()) {
+        Duty::Serving
+    } else {
+        Duty::NotServing
+    }
+}
+
 pub(crate) async fn run(leader: &Leader) {
     let (mut reports, mut activities) = (leader.control.proxy_reports(), HashMap::<ServiceId, Activity>::new());
     loop {
         leader.wait_for(may_sleep).await;
-        let services: Vec<(Arc<Service>, bool)> = leader.view(|tables| {
-            let serves = |service: &Service| tables.tasks_of(&service.id).any(|task| task.status.is_serving());
-            tables
-                .services()
-                .iter()
-                .filter(|service| may_sleep(service))
-                .map(|service| (service.clone(), serves(service)))
-                .collect()
+        let services: Vec<(Arc<Service>, Duty)> = leader.view(|tables| {
+            let sleepers = tables.services().iter().filter(|service| may_sleep(service));
+            sleepers.map(|service| (service.clone(), duty(tables, service))).collect()
         });
         activities.retain(|id, _| services.iter().any(|(service, _)| service.id == *id));
-        for (service, serves) in services {
+        for (service, duty) in services {
             let load = leader.control.service_load(&service.spec.name);
             let now = Activity { at: Instant::now(), marks: (load.total, service.meta.version) };
             // A service that is still starting is not idle.
-            let unchanged =
-                activities.remove(&service.id).filter(|last| last.marks == now.marks && load.open == 0 && serves);
+            let unchanged = activities
+                .remove(&service.id)
+                .filter(|last| last.marks == now.marks && load.open == 0 && duty == Duty::Serving);
             let last = activities.entry(service.id.clone()).or_insert(unchanged.unwrap_or(now));
             let is_asleep = match service.spec.is_asleep() {
+                _ if duty == Duty::Needed => false,
                 true => load.open == 0,
                 false => service.spec.sleep_after.is_some_and(|idle| last.at.elapsed() >= idle),
             };

@@ -149,7 +149,9 @@ impl ClientPreferences {
             C::Network { command: NetworkCommand::Ls(args) } => {
                 list(&mut args.format, args.quiet, &self.networks_format);
             }
-            C::Volume { command: VolumeCommand::Ls(args) } => list(&mut args.format, args.quiet, &self.volumes_format),
+            C::Volume { command: VolumeCommand::Ls(args) } if !args.deleted => {
+                list(&mut args.format, args.quiet, &self.volumes_format)
+            }
             C::Plugin { command: PluginCommand::Ls(args) } => list(&mut args.format, args.quiet, &self.plugins_format),
             C::Container { command: Containers::Prune(args) } => self.prune(&mut args.filters),
             C::Image { command: Images::Prune(args) } => self.prune(&mut args.filters),

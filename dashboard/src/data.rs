@@ -8,6 +8,7 @@ pub mod gpu_day;
 pub mod image_updates;
 pub mod listed;
 pub mod other_nodes;
+pub mod project_data;
 pub mod project_files;
 pub mod services;
 pub mod usage_charts;

@@ -43,6 +43,7 @@ pub fn routes(door: DashboardEndpoint) -> Router {
         .route("/projects", get(projects::show))
         .route("/projects/{name}", get(project::show))
         .route("/projects/{name}/changes", get(project::changes))
+        .route("/projects/{name}/data", get(project::data))
         .route("/projects/{name}/history", get(project::history))
         .route("/projects/{name}/logs", get(project::logs))
         .route(

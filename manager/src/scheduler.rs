@@ -6,14 +6,15 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, TaskId},
     label,
-    spec::{Automation, ClusterVolume, Node, Service, Task, TaskState},
+    spec::{Automation, ClusterClaim, ClusterVolume, Node, Service, Task, TaskState},
 };
 use hoist_scheduler::{NoSuitableNode, SchedulerSnapshot, TaskPlacement};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    placement::{AffinityResolver, NodeAffinity, volumes},
+    claims,
+    placement::{AffinityResolver, NodeAffinity, checkpoints, data, volumes},
     sweep::SweepTimer,
     tasks::{PredecessorState, awaits_queue, is_lost, predecessor, unreachable_hint},
 };
@@ -69,8 +70,9 @@ impl SchedulerLoopState {
                 self.snapshot.apply_node_change(node);
                 self.fresh.append(&mut self.followers);
                 roomier = true;
-            } else if event.of::<ClusterVolume>().is_some() {
+            } else if event.of::<ClusterVolume>().is_some() || event.of::<ClusterClaim>().is_some() {
                 // The data may be on other nodes now.
+                self.fresh.append(&mut self.followers);
                 roomier = true;
             } else if let Some((Some(before), Some(after))) = event.of::<Automation>() {
                 if (&before.moves, &before.checkpoints, &before.stopped_for_backup)
@@ -186,7 +188,7 @@ fn place(
                 nodes.into_iter().filter(|node| task.rejected_on.last() != Some(node)).find_map(|node| on(node).ok());
             there.map_or_else(|| place_anywhere(snapshot, task), Ok)
         }
-        NodeAffinity::Data { nodes, volume } => {
+        NodeAffinity::Data { nodes, data } => {
             let mut refused = None;
             let mut there = None;
             for node in nodes {
@@ -198,7 +200,7 @@ fn place(
                     Err(why) => drop(refused.get_or_insert((node, why))),
                 }
             }
-            let explain = |(node, why): (NodeId, NoSuitableNode)| volumes::explain(tx, &node, &volume, why.reasons());
+            let explain = |(node, why): (NodeId, NoSuitableNode)| data::explain(tx, &node, &data, why.reasons());
             there.ok_or_else(|| refused.map(explain).unwrap_or_default())
         }
         NodeAffinity::Nowhere(why) => Err(why),
@@ -219,9 +221,17 @@ fn place(
     match placed {
         Ok(placed) => {
             tracing::debug!(task = task.name, node = %placed.node, devices = placed.devices.len(), "placed");
+            let shared_paths = data::shared_paths(tx, task, &placed.node);
+            let is_on_trial = checkpoints::is_on_trial(tx, task);
+
             volumes::record_volume_nodes(tx, task, &placed.node)?;
+            claims::record::note_placement(tx, task, &placed.node)?;
             homes.placed(task, &placed.node);
             tx.modify::<Task>(&task.id, |task| {
+                if !shared_paths.is_empty() {
+                    Arc::make_mut(&mut task.spec).shared_paths = shared_paths;
+                }
+                task.is_on_trial |= is_on_trial;
                 task.node = Some(placed.node);
                 task.devices = placed.devices;
                 task.status.state = TaskState::Assigned;

@@ -207,6 +207,9 @@ id_type!(
     /// A volume's record in the cluster.
     VolumeId, "volume", "25 digits and lower-case letters", Base36);
 id_type!(
+    /// The managers' record of a claim.
+    ClaimId, "claim", "25 digits and lower-case letters", Base36);
+id_type!(
     /// A queued, running or finished job.
     JobId, "job", "25 digits and lower-case letters", Base36);
 id_type!(

@@ -23,6 +23,8 @@ pub const STACK_IMAGE: &str = "com.docker.stack.image";
 
 /// The id of the task that the container runs.
 pub const TASK: &str = "hoist.task.id";
+/// The name of the task's service and its slot: `SERVICE.SLOT`.
+pub const TASK_NAME: &str = "hoist.task.name";
 /// The id of the task's service.
 pub const TASK_SERVICE: &str = "hoist.service.id";
 /// The service that the container prepared before its start (`pre_start`).

@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(12);
+    pub const NEWEST: Self = Self(13);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -50,6 +50,8 @@ impl Protocol {
     /// The first version with interactive sessions and with services in the queue. Nodes with an older version run no
     /// sessions.
     pub const SESSIONS: Self = Self(12);
+    /// The first version in which the managers store claims. Nodes with an older version report none.
+    pub const CLAIMS: Self = Self(13);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -108,7 +110,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 12"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 13"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

@@ -68,6 +68,7 @@ pub async fn build(
     let networks = networks.map_err(DaemonError::part("cannot initialize networking"))?;
     tracing::debug!("opened the image store and networks");
     let volumes = VolumeStore::open(&roots.data).map_err(DaemonError::part("cannot open the volume store"))?;
+    volumes.set_keeps_deleted(settings.keep_deleted_volumes.unwrap_or(true));
     let clock = clock::system();
     let mut options = EngineOptions::new(&roots.data, &roots.run, images, networks, volumes);
     options.clock = clock.clone();

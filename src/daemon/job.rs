@@ -98,7 +98,8 @@ pub fn remove_temporary_roots() {
 fn has_named_volumes(root: &Path) -> bool {
     let is_anonymous = |name: &[u8]| name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit);
     let mut volumes = std::fs::read_dir(root.join("volumes")).into_iter().flatten().flatten();
-    volumes.any(|volume| !is_anonymous(volume.file_name().as_encoded_bytes()))
+    let is_named = |name: &[u8]| !is_anonymous(name) && !name.starts_with(b".");
+    volumes.any(|volume| is_named(volume.file_name().as_encoded_bytes()))
 }
 
 fn unmount_below(root: &Path) -> std::io::Result<()> {

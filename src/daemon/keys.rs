@@ -49,6 +49,7 @@ pub const SUPPORTED_KEYS: &[&str] = &[
     "ip",
     "ip-masq",
     "ipv6",
+    "keep-deleted-volumes",
     "labels",
     "log-driver",
     "log-format",

@@ -20,11 +20,12 @@ pub const RUN_ROOT: &str = "/run/hoist";
 
 /// Directories in a data root. They contain environments, logs, volumes and setuid programs from images, so only root
 /// may enter them. Containers are not affected, as root has mounted the files that they see.
-const PRIVATE_DATA_DIRS: [&str; 11] = [
+const PRIVATE_DATA_DIRS: [&str; 12] = [
     "agent",
     "blobs",
     "build",
     "build-contexts",
+    "claims",
     "cluster",
     "containers",
     "images",

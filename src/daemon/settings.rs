@@ -86,6 +86,7 @@ pub struct DaemonSettings {
     pub oom_score_adjust: Option<i32>,
     pub swarm_default_advertise_addr: Option<String>,
     pub userland_proxy: Option<bool>,
+    pub keep_deleted_volumes: Option<bool>,
     pub routes: hoist_proxy::ProxySettings,
     pub dashboard: Option<hoist_dashboard::DashboardSettings>,
     /// A percentage of the disk, such as `15%`.

@@ -9,13 +9,14 @@ use serde_json::json;
 
 use crate::support::{self, TestHost, cluster::TestCluster, wait_until};
 
-const DASHBOARD_PAGES: [&str; 27] = [
+const DASHBOARD_PAGES: [&str; 28] = [
     "/",
     "/containers",
     "/services",
     "/projects",
     "/projects/demo",
     "/projects/demo/changes",
+    "/projects/demo/data",
     "/projects/demo/files",
     "/projects/demo/history",
     "/projects/demo/logs",

@@ -288,6 +288,26 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) + 10)";
 }
 
 #[test]
+fn up_warns_if_docker_has_gone_on_after_a_trial() {
+    let host = TestHost::new();
+    let docker = Dockerd::start(&host);
+    start_project(&host, &docker, &[]);
+    docker.run(&["stop", "app_db_1"]).ok();
+    let warnings = || host.hoist(&["up", "--dry-run", "-f", "app/compose.yaml"]).stderr;
+
+    host.hoist(&["volume", "create", "app_data"]).ok();
+    assert!(warnings().contains("volume app_data will be empty"), "{}", warnings());
+    assert!(warnings().contains("has an anonymous volume at /cache"), "{}", warnings());
+
+    host.hoist(&["migrate", "-y", "app_data"]).ok();
+    let has_run_since = || warnings().contains("has run since Hoist's volume app_data was made");
+    assert!(!has_run_since());
+    assert!(wait_until(
+        || docker.run(&["start", "app_db_1"]).code + docker.run(&["stop", "app_db_1"]).code == 0 && has_run_since()
+    ));
+}
+
+#[test]
 fn hoists_own_socket_is_not_taken_for_dockers() {
     let host = TestHost::new();
     std::os::unix::fs::symlink(host.socket(), host.path().join("docker.sock")).unwrap();

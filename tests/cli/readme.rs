@@ -57,6 +57,11 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
     },
     UsageTableRow { to: "be told about problems", says: &["hoist notify add ops URL"], typed: At(notify) },
     UsageTableRow {
+        to: "see where a project's data is, or undo `down -v`",
+        says: &["hoist compose data", "hoist volume undelete demo_data"],
+        typed: At(data),
+    },
+    UsageTableRow {
         to: "back a volume up",
         says: &["hoist backup target add offsite ADDRESS", "hoist backup run demo_data"],
         typed: At(backup),
@@ -380,6 +385,15 @@ fn slurm(person: &ShellUser<'_>, says: &[&str]) {
     assert!(person.types(&format!("hoist {}", says[1])).ok().contains("JOBID"));
     assert!(wait_until(|| person.types(&format!("hoist {} -j {id}", says[2])).ok().contains("COMPLETED")));
     assert!(person.types(&format!("hoist {} {id}", says[3])).ok().contains("COMPLETED"));
+}
+
+fn data(person: &ShellUser<'_>, says: &[&str]) {
+    person.types("hoist up -d --wait").ok();
+    assert!(person.types(says[0]).ok().contains("demo_data"));
+
+    person.types("hoist down -v").ok();
+    assert_eq!(person.types(says[1]).ok(), "demo_data\n");
+    person.types("hoist volume rm demo_data").ok();
 }
 
 fn backup(person: &ShellUser<'_>, says: &[&str]) {

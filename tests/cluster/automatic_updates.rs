@@ -161,3 +161,22 @@ services:
     shop.up(&file.replace("max: 3", "max: 2")).ok();
     shop.wait_for("m1", replicas, "2/2");
 }
+
+#[test]
+fn a_sleeping_service_is_woken_for_a_followed_image_and_rolled_back_with_its_data() {
+    let (shop, registry) = LabRegistry::with_lab(1, 0);
+    registry.publish(&shop, "web:1.0.0", "good", 0);
+    let sleeping = |policy: &str| {
+        let keys = "    x-hoist-route: shop.test:80\n    x-hoist-scale: {idle: 1s}\n    volumes:";
+        migrating("1.0.0", policy).replace("exec sleep 1000", "exec httpd -f").replace("    volumes:", keys)
+    };
+    shop.up(&sleeping("{tags: '~1.0', action: apply, undo_data: true}")).ok();
+    shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
+    assert!(shop.m1("compose ps -a").ok().contains("Exited"));
+
+    registry.publish(&shop, "web:1.0.1", "broken", 0);
+    // A change of the policy causes a check at once, and the service is asleep again before the image is old enough.
+    shop.up(&sleeping("{tags: '~1.0', action: apply, undo_data: true, min_age: 5s}")).ok();
+    shop.wait_for("m1", "service inspect -f '{{.UpdateStatus.State}}' shop_web", "rollback_completed");
+    assert!(!shop.m1("run --rm -v shop_data:/state busybox cat /state/rows /state/old").ok().contains("broken"));
+}

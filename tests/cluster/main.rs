@@ -6,6 +6,7 @@ mod support;
 
 mod automatic_updates;
 mod backups;
+mod data;
 mod faults;
 mod gpu_lab;
 mod image_distribution;

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fs};
 
-use crate::support::shop::{DATABASE_YAML, ShopLab};
+use crate::support::{
+    shop::{DATABASE_YAML, ShopLab},
+    wait_until,
+};
 
 /// Returns the commands of each section that has some.
 fn sections() -> BTreeMap<String, String> {
@@ -104,6 +107,22 @@ fn a_former_manager_brings_its_volume_into_the_new_cluster() {
     join_again(&shop, "m2", "manager");
     assert_eq!((shop.rows(), shop.node_of("shop_db").as_str()), (rows, "m2"));
     assert_eq!(shop.at("w1", "volume ls -q").ok(), "");
+}
+
+#[test]
+fn a_machine_that_joins_again_at_once_gets_requests_through_the_mesh() {
+    let shop = ShopLab::new(1, 1);
+    let file = DATABASE_YAML.replace("exec sleep 1000'", "exec httpd -f -h /data'\n    ports: ['8080:80']");
+    shop.up(&file).ok();
+    let rows = shop.rows();
+
+    // It depends on timing whether the machine still has the networks of its former node.
+    for _ in 0..8 {
+        join_again(&shop, "w1", "worker");
+        assert!(wait_until(
+            || shop.shell("m1", "curl -s -m 1 --noproxy '*' http://10.213.0.1:8080/rows").stdout == rows
+        ));
+    }
 }
 
 #[test]

@@ -152,6 +152,21 @@ fn data_root_of_format_3_opens_whole() {
 }
 
 #[test]
+fn data_root_of_format_4_opens_whole() {
+    let mut root = OpenedRoot::new(4);
+    root.check_common_objects("2");
+    let claimed = format!("compose -f {}/claimed/compose.yaml", root.origin.display());
+    let kinds = root.hoist(&format!("{claimed} data --format {{{{.Kind}}}},{{{{.State}}}}"));
+    assert_eq!(kinds, "anonymous volume,present\ndirectory,present\nvolume,present");
+
+    // The service has no container, so only its claim leads to its anonymous volume.
+    root.hoist("volume prune -f");
+    root.hoist(&format!("{claimed} up -d"));
+    let files = root.hoist(&format!("{claimed} exec -T db cat /anonymous/row /directory/row /named/row"));
+    assert_eq!(files, "row\nrow\nrow");
+}
+
+#[test]
 fn every_format_has_a_data_root_and_a_test() {
     for format in 1..=hoist_frozen::NEWEST_FORMAT {
         assert!(archive(format).exists(), "{} is missing", archive(format).display());

@@ -49,7 +49,7 @@ fn volumes_of(shop: &ShopLab, node: &str) -> PathBuf {
 }
 
 fn trace(shop: &ShopLab, name: &str) -> Vec<String> {
-    crate::support::observed(fs::read_to_string(shop.path().join("trace").join(name)))
+    crate::support::observed(fs::read_to_string(shop.traces().join(name)))
         .unwrap_or_default()
         .lines()
         .map(Into::into)
@@ -58,8 +58,8 @@ fn trace(shop: &ShopLab, name: &str) -> Vec<String> {
 
 /// Starts a project on `w1`.
 fn start(shop: &ShopLab, file: &str) {
-    shop.shell("m1", "mkdir -m 777 trace; hoist node update --availability pause w2").ok();
-    shop.up(&file.replace("TRACE", &shop.path().join("trace").display().to_string())).ok();
+    shop.shell("m1", "hoist node update --availability pause w2").ok();
+    shop.up(&file.replace("TRACE", &shop.traces().display().to_string())).ok();
     assert_eq!(shop.node_of("shop_db"), "w1");
     shop.m1("node update --availability active w2").ok();
 }
@@ -171,7 +171,7 @@ volumes: {data: {}, other: {}}
     assert!(wait_until(|| trace(&shop, "counts").len() == 3), "{:#?}", shop.m1("service ps --no-trunc shop_db"));
     let counts = trace(&shop, "counts");
     assert!(counts[1] == counts[2] && counts[1] != "0", "{counts:?}");
-    let compare = format!("rsync -aHAXScni --delete {source}/.replaced/*-shop_other/_data/ {target}/shop_other/_data/");
+    let compare = format!("rsync -aHAXScni --delete {source}/.deleted/*-shop_other/_data/ {target}/shop_other/_data/");
     assert_eq!(shop.shell("m1", &compare).ok(), "");
     assert_eq!(shop.at("w1", "volume ls -q").ok(), "");
     assert!(shop.at("w1", "system df --format '{{.Type}} {{.TotalCount}}'").ok().ends_with("Replaced Volumes 2\n"));

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
 
 mod crates;
+mod deletion;
 mod docs;
 mod fuzz;
 mod generated;

@@ -20,6 +20,11 @@ impl TestDisk {
         Self::mount(directory, "truncate -s 4G $0.xfs; mkfs.xfs -q $0.xfs; mount -o loop $0.xfs $0; rm $0.xfs")
     }
 
+    /// Hoist takes FUSE for a file system that other machines can mount too.
+    pub fn fuse(directory: &Path) -> Self {
+        Self::mount(directory, "mkdir $0.files; bindfs $0.files $0")
+    }
+
     fn mount(directory: &Path, command: &str) -> Self {
         let script = format!("mv $0 $0.kept; mkdir $0; {command}; cp -a $0.kept/. $0; rm -r $0.kept");
         let disk = Self(directory.to_owned());

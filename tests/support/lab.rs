@@ -1,9 +1,12 @@
 //! A lab for one test: machines in network namespaces, controlled with `hoist lab` and removed at the end.
 
 use std::{
+    fs::Permissions,
     net::TcpListener,
+    os::unix::fs::PermissionsExt,
     path::Path,
     process::{Child, Command},
+    sync::OnceLock,
     thread,
 };
 
@@ -16,6 +19,7 @@ pub const LAB_HOST: &str = "10.213.0.254";
 pub struct TestLab {
     root: tempfile::TempDir,
     outside: Child,
+    traces: OnceLock<tempfile::TempDir>,
 }
 
 impl TestLab {
@@ -36,7 +40,7 @@ impl TestLab {
 
     fn empty() -> Self {
         let root = tempfile::Builder::new().prefix("hl-").tempdir().expect("a temporary directory");
-        Self { root, outside: namespace() }
+        Self { root, outside: namespace(), traces: OnceLock::new() }
     }
 
     /// Listens on a free port of [`LAB_HOST`].
@@ -51,6 +55,16 @@ impl TestLab {
 
     pub fn path(&self) -> &Path {
         self.root.path()
+    }
+
+    /// Returns a directory in which containers can leave traces. Hoist counts nothing below `/dev` as their data.
+    pub fn traces(&self) -> &Path {
+        let create = || {
+            let directory = tempfile::Builder::new().prefix("hl-").tempdir_in("/dev/shm").expect("/dev/shm exists");
+            std::fs::set_permissions(directory.path(), Permissions::from_mode(0o777)).expect("it is this test's");
+            directory
+        };
+        self.traces.get_or_init(create).path()
     }
 
     /// Returns a command that runs outside the lab's machines.

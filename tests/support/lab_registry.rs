@@ -22,7 +22,16 @@ impl LabRegistry {
     /// Starts a cluster and its empty registry.
     pub fn with_lab(managers: usize, workers: usize) -> (ShopLab, Self) {
         let flags = ["--managers", &managers.to_string(), "--workers", &workers.to_string()];
-        let shop = ShopLab::in_lab(TestLab::with_config(&json!({ "insecure-registries": [REGISTRY] }), &flags));
+        let shop = ShopLab::in_lab(TestLab::with_config(&Self::daemon_config(), &flags));
+        let registry = Self::start(&shop);
+        (shop, registry)
+    }
+
+    pub fn daemon_config() -> serde_json::Value {
+        json!({ "insecure-registries": [REGISTRY] })
+    }
+
+    pub fn start(shop: &ShopLab) -> Self {
         let config = json!({
             "version": "0.1", "log": { "level": "error" }, "http": { "addr": REGISTRY },
             "storage": { "filesystem": { "rootdirectory": shop.path().join("registry") } },
@@ -32,7 +41,7 @@ impl LabRegistry {
         serve.args(["serve", "registry.yml"]).env("OTEL_TRACES_EXPORTER", "none").stderr(Stdio::null());
         let registry = Self { server: serve.stdout(fs::File::create(&log).unwrap()).spawn().unwrap(), log };
         assert!(wait_until(|| run(shop.command("curl").args(["-sf", &format!("http://{REGISTRY}/v2/")])).code == 0));
-        (shop, registry)
+        registry
     }
 
     /// Publishes busybox with this many random bytes in `/data` and a text in `/release`, without the help of a node.

@@ -30,6 +30,7 @@ pub mod mount_table;
 mod path_match;
 mod percent;
 mod replace;
+pub mod shared_fs;
 pub mod suggest;
 mod system_dirs;
 pub mod text_file;

@@ -5,10 +5,27 @@ use std::{fmt, path::PathBuf};
 use futures_util::future::BoxFuture;
 use hoist_proto::spec::{ContainerSpec, ResourcesInUse};
 
+/// Where else a named volume is.
+#[derive(Debug, Clone, Default)]
+pub struct VolumeHolders {
+    /// The names of the other nodes that have it.
+    pub nodes: Vec<String>,
+    /// If none has it: the node that had its data last.
+    pub lost_with: Option<String>,
+}
+
+/// Why a volume is about to be created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewVolume {
+    /// Something mounts it, so it would be empty.
+    Empty,
+    /// It gets files from an archive, a directory or the trash, which may replace lost ones.
+    Filled,
+}
+
 /// The cluster's knowledge of volumes and images, provided by the node's agent. Errors are messages for users.
 pub trait ClusterData: fmt::Debug + Send + Sync {
-    /// Returns the names of the other nodes that have a named volume.
-    fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<Vec<String>, String>>;
+    fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<VolumeHolders, String>>;
 
     /// Returns what services and jobs need, whether or not they have containers on this machine.
     fn in_use(&self) -> BoxFuture<'_, ResourcesInUse>;

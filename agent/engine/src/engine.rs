@@ -2,6 +2,7 @@
 
 mod build;
 mod cluster;
+mod data;
 mod exec;
 mod files;
 mod freeze;
@@ -68,6 +69,7 @@ impl Engine {
             closing: CancellationToken::new(),
             making_room: tokio::sync::Mutex::default(),
             going_down: false.into(),
+            unlisted: std::sync::Mutex::default(),
             options,
         });
         crate::build::sweep(&inner);

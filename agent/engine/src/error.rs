@@ -156,8 +156,13 @@ impl EngineError {
                 _ => K::System,
             },
             Self::Volume(error) => match error {
-                hoist_volume::Error::NotFound(_) | hoist_volume::Error::NoDriver(_) => K::NotFound,
+                hoist_volume::Error::NotFound(_)
+                | hoist_volume::Error::NoDriver(_)
+                | hoist_volume::Error::NotDeleted(_) => K::NotFound,
                 hoist_volume::Error::InUse { .. }
+                | hoist_volume::Error::Claimed { .. }
+                | hoist_volume::Error::Missing { .. }
+                | hoist_volume::Error::NameTaken(_)
                 | hoist_volume::Error::Exists(_)
                 | hoist_volume::Error::Sealed { .. } => K::Conflict,
                 hoist_volume::Error::Invalid(_) => K::InvalidParameter,

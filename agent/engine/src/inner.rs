@@ -106,6 +106,15 @@ pub(crate) struct EngineInner {
     pub making_room: tokio::sync::Mutex<()>,
     /// Set while the machine shuts down: containers' exits are then not saved.
     pub going_down: AtomicBool,
+    pub unlisted: std::sync::Mutex<Vec<UnlistedContainer>>,
+}
+
+/// A container whose record is unreadable, and which has been started since the machine booted.
+pub(crate) struct UnlistedContainer {
+    pub id: ContainerId,
+    pub cgroup: String,
+    /// The sources of its writable mounts.
+    pub written: Vec<PathBuf>,
 }
 
 impl EngineInner {

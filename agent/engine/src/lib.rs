@@ -43,7 +43,7 @@ mod selinux;
 mod spec;
 mod streams;
 
-pub use cluster::ClusterData;
+pub use cluster::{ClusterData, NewVolume, VolumeHolders};
 pub use cluster_networks::{ClusterNetworkProvider, NetworkJoinRequest};
 pub use container::friendly_name;
 pub use defaults::ContainerDefaults;

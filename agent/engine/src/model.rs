@@ -84,6 +84,9 @@ pub struct ContainerRunState {
     /// Whether the container's last run ended because the machine went down.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
+    /// Whether the container runs without its published ports, because what it writes may yet be undone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub withholds_ports: bool,
     /// `None` without a health check.
     pub health: Option<ContainerHealth>,
     /// The devices that the container holds while it runs, or held when it last ran.

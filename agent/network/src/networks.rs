@@ -382,6 +382,16 @@ impl Networks {
         self.with(move |core| core.publish(&container, &ports)).await
     }
 
+    /// Publishes the ports of a container that was attached without them, as [`Self::attach`] would have.
+    ///
+    /// # Errors
+    /// [`Error::PortInUse`] names the holder.
+    #[hoist_toolbox::boxed]
+    pub async fn request_ports(&self, container: &str, ports: Vec<PortSpec>) -> Result<(), Error> {
+        let container = container.to_owned();
+        self.with(move |core| core.request_ports(&container, ports)).await
+    }
+
     /// Releases all of a container's network resources: ports, names, addresses and namespace. Succeeds if it has none.
     ///
     /// # Errors

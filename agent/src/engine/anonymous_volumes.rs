@@ -1,7 +1,8 @@
 //! Passes the anonymous volumes of a removed container on to the one that replaces it.
 //!
-//! In between, nothing else records whose data they hold. That may last long, as when the new container cannot be
-//! created, so the names are also kept on the disk, in one file for each service and slot.
+//! A claim does that for volumes that count as a service's data. This covers the others: those of a container that has never
+//! run, and of a service that may leave them behind. The new container may not come for long, so the names are also kept on
+//! the disk, in one file for each service and slot.
 
 use std::{
     collections::HashMap,
@@ -17,7 +18,7 @@ use super::labels;
 use crate::identity;
 
 /// Anonymous volumes: where they were mounted, and their names.
-type AnonymousVolumes = Vec<(String, String)>;
+pub(super) type AnonymousVolumes = Vec<(String, String)>;
 
 /// The anonymous volumes that wait for their next container.
 pub(super) struct VolumeHandover {
@@ -44,16 +45,20 @@ impl VolumeHandover {
         handover
     }
 
-    /// Records the anonymous volumes of a container that is about to be removed. This includes those that it has taken
-    /// over from its predecessor, which it mounts by name.
-    pub(super) async fn save(&self, task: &Task, container: &Container) {
+    /// Returns a container's anonymous volumes. This includes those that it has taken over from its predecessor, which it
+    /// mounts by name.
+    pub(super) fn volumes_of(&self, container: &Container) -> AnonymousVolumes {
         let is_inherited = |name: &String| {
             container.spec.mounts.iter().any(|mount| mount.source.as_ref() == Some(name)) && self.is_anonymous(name)
         };
         let mounts =
             container.mounts.iter().filter(|mount| mount.anonymous || mount.name.as_ref().is_some_and(is_inherited));
-        let volumes: AnonymousVolumes =
-            mounts.filter_map(|mount| Some((mount.target.clone(), mount.name.clone()?))).collect();
+        mounts.filter_map(|mount| Some((mount.target.clone(), mount.name.clone()?))).collect()
+    }
+
+    /// Records the anonymous volumes of a container that is about to be removed.
+    pub(super) async fn save(&self, task: &Task, container: &Container) {
+        let volumes = self.volumes_of(container);
         if volumes.is_empty() {
             return;
         }

@@ -1,12 +1,16 @@
 //! Reports this node's volumes to the managers, and queries them about the cluster's volumes and images.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
-use hoist_engine::ClusterData;
+use hoist_engine::{ClusterData, VolumeHolders};
 use hoist_proto::{
     label::{self, TASK_SERVICE},
-    spec::{ContainerSpec, FileContent, Mount, ResourcesInUse, VolumeSpec},
+    spec::{ContainerSpec, DataKind, FileContent, Mount, ResourcesInUse, VolumeSpec},
     wire::{FindBlobRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
@@ -48,9 +52,21 @@ impl EngineMachine {
             .collect();
         let routes = self.inner.engine.networks().host_routes().await.unwrap_or_default();
         let routes = routes.iter().filter(|route| !route.is_ipv6()).take(MAX_ROUTES);
+
+        let moved = volumes.iter().filter(|volume| volume.generation > 0);
+        let generations: BTreeMap<_, _> = moved.map(|volume| (&volume.name, volume.generation)).collect();
+
+        // A claimed volume is still this node's while its disk is away.
+        let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+        for claim in self.inner.engine.volumes().claims() {
+            let named = claim.all_data().filter(|data| data.kind == DataKind::Volume && !data.is_shared);
+            names.extend(named.map(|data| data.source.clone()));
+        }
+
         Inventory {
             volume_settings: serde_json::to_vec(&settings).unwrap_or_default(),
-            volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+            volume_generations: serde_json::to_vec(&generations).unwrap_or_default(),
+            volumes: names.into_iter().collect(),
             routes: routes.map(ToString::to_string).collect(),
         }
     }
@@ -62,9 +78,10 @@ impl EngineMachine {
         json::from_slice(&answer.in_use).map_err(|error| format!("invalid response from a manager: {error}"))
     }
 
-    async fn ask_holders(&self, name: &str) -> Result<Vec<String>, String> {
+    async fn ask_holders(&self, name: &str) -> Result<VolumeHolders, String> {
         let (mut client, session_id) = self.inner.attachments.session()?;
-        Ok(ask(client.find_volume(FindVolumeRequest { session_id, name: name.to_owned() })).await?.nodes)
+        let found = ask(client.find_volume(FindVolumeRequest { session_id, name: name.to_owned() })).await?;
+        Ok(VolumeHolders { nodes: found.nodes, lost_with: Some(found.lost_with).filter(|node| !node.is_empty()) })
     }
 
     /// Returns the resources that this node's last assignments use, and all volumes of projects.
@@ -107,15 +124,16 @@ impl ClusterData for EngineMachine {
         sources.paths.get(id).filter(|_| sources.node == self.inner.node).map(PathBuf::from)
     }
 
-    fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<Vec<String>, String>> {
+    fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<VolumeHolders, String>> {
         let name = volume.to_owned();
         Box::pin(async move {
             if self.inner.records.data_path().is_none() {
-                return Ok(Vec::new());
+                return Ok(VolumeHolders::default());
             }
-            self.ask_holders(&name)
-                .await
-                .or_else(|why| Some(self.assigned_holders(&name)).filter(|nodes| !nodes.is_empty()).ok_or(why))
+            self.ask_holders(&name).await.or_else(|why| {
+                let nodes = self.assigned_holders(&name);
+                if nodes.is_empty() { Err(why) } else { Ok(VolumeHolders { nodes, lost_with: None }) }
+            })
         })
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, Weak};
 use hoist_engine::{ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout};
 use hoist_proto::{
     label::TASK_SERVICE,
-    spec::{HealthState, Task, TaskCheckpoint, TaskState, TaskStatus},
+    spec::{Claim, HealthState, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
 };
 use hoist_toolbox::chain;
 use tokio::sync::Notify;
@@ -29,6 +29,18 @@ impl Containers for EngineMachine {
 
     async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
         self.create(&order).await
+    }
+
+    async fn intended_claim(&self, id: &str) -> Option<Claim> {
+        self.inner.engine.intended_claim(id).await
+    }
+
+    fn other_writers(&self, id: &str) -> Vec<OtherWriter> {
+        self.inner.engine.other_writers(id)
+    }
+
+    async fn withhold_ports(&self, id: &str, withholds: bool) -> Result<(), String> {
+        self.inner.engine.withhold_ports(id, withholds).await.map_err(|error| chain(&error))
     }
 
     async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
@@ -71,10 +83,15 @@ impl Containers for EngineMachine {
     /// Removes a container, remembers its anonymous volumes for its successor, and keeps its log if it is being
     /// replaced.
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String> {
-        let volumes = task.spec.remove_volumes;
-        if !volumes && let Ok(found) = self.inner.engine.inspect(id).await {
-            self.inner.handover.save(task, &found).await;
+        // A project's volumes go to the trash; the engine would delete them for good.
+        let uses_trash = task.spec.remove_volumes && self.inner.engine.claimant(id).is_some();
+        let mut for_trash = Vec::new();
+        match self.inner.engine.inspect(id).await {
+            Ok(found) if uses_trash => for_trash = self.inner.handover.volumes_of(&found),
+            Ok(found) if !task.spec.remove_volumes => self.inner.handover.save(task, &found).await,
+            _ => {}
         }
+
         if task.desired <= TaskState::Running
             && let Err(error) = self.inner.engine.keep_log(id)
         {
@@ -84,11 +101,13 @@ impl Containers for EngineMachine {
                 "cannot keep the log of a container that is replaced"
             );
         }
+
+        let volumes = task.spec.remove_volumes && !uses_trash;
         match self.inner.engine.remove(id, ContainerRemoveOptions { force: true, volumes }).await {
-            Ok(()) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(chain(&error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(chain(&error)),
+            _ => self.delete_anonymous_volumes(for_trash).await,
         }
+        Ok(())
     }
 
     async fn checkpoint(&self, id: &str, wish: &TaskCheckpoint) -> Result<(), String> {

@@ -6,11 +6,10 @@ use hoist_proto::{label, spec::Task};
 
 pub(super) const SPEC_HASH_LABEL: &str = "hoist.spec-hash";
 pub(super) const SWARM_TASK_LABEL: &str = "com.docker.swarm.task";
-const TASK_NAME_LABEL: &str = "hoist.task.name";
 
 /// Returns the id of the service and the slot for which a container with these labels was created.
 pub(super) fn service_and_slot(labels: &BTreeMap<String, String>) -> Option<(&str, u32)> {
-    let (_, slot) = labels.get(TASK_NAME_LABEL)?.rsplit_once('.')?;
+    let (_, slot) = labels.get(label::TASK_NAME)?.rsplit_once('.')?;
     Some((labels.get(label::TASK_SERVICE)?, slot.parse().ok()?))
 }
 
@@ -20,7 +19,7 @@ pub(super) fn add_task_labels(labels: &mut BTreeMap<String, String>, task: &Task
     put(label::TASK_SERVICE, task.service.to_string());
     put("hoist.service.name", task.service_name.to_string());
     put(label::TASK, task.id.to_string());
-    put(TASK_NAME_LABEL, format!("{}.{}", task.service_name, task.slot));
+    put(label::TASK_NAME, format!("{}.{}", task.service_name, task.slot));
     put(SPEC_HASH_LABEL, task.spec_hash.to_string());
     if let Some(project) = &task.project {
         put(label::NUMBER, task.slot.max(1).to_string());

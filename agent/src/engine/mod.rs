@@ -6,7 +6,8 @@
 //!   definition, as `script` does for the scripts of jobs, and `status` reads the container's state.
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
-//! - `anonymous_volumes` passes a container's anonymous volumes on to its successor.
+//! - `claimed_data` gives a container the data that its slot has written, and `anonymous_volumes` passes the other anonymous
+//!   volumes on to its successor.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
 //! - `routes` completes the table of the proxy with what only this node knows.
 //! - `images` finds nodes that have an image, `blobs` those from which to read its layers, and `pull` reports the
@@ -18,6 +19,7 @@ mod anonymous_volumes;
 mod attach;
 mod blobs;
 mod checkpoint;
+mod claimed_data;
 mod cluster_data;
 mod collect;
 mod container;
@@ -46,9 +48,9 @@ use std::{
 
 use hoist_engine::{Engine, EventSubscription};
 use hoist_proto::{
-    id::NodeId,
+    id::{NodeId, ServiceId},
     label::TASK,
-    spec::{ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription, ProxyReport, RouteTable},
+    spec::{Claim, ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription, ProxyReport, RouteTable},
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
@@ -281,6 +283,18 @@ impl Machine for EngineMachine {
 
     async fn wait_for_inventory(&self) {
         let _ = tokio::time::timeout(ROUTE_POLL_INTERVAL, self.inner.volumes_changed.notified()).await;
+    }
+
+    fn claims(&self) -> Vec<Claim> {
+        self.inner.engine.volumes().claims()
+    }
+
+    async fn wait_for_claims(&self) {
+        self.inner.engine.volumes().claims_changed().await;
+    }
+
+    fn tidy_claims(&self, removed: Vec<ServiceId>) {
+        self.end_claims_on_deleted_paths(removed);
     }
 
     fn former_ids(&self) -> Vec<String> {

@@ -36,14 +36,13 @@ impl EngineMachine {
             let known = self.inner.records.lock_state();
             known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect()
         };
-        // The mesh still publishes the previous daemon's ports. If its records are lost, nothing would ever close them.
+        // A network without records still has the members and the published ports of an earlier agent, and nothing else
+        // would ever remove them.
         let networks = self.inner.engine.networks();
         for there in networks.list().await {
             let name = &there.spec.name;
-            if there.overlay.is_some_and(|overlay| overlay.mesh)
-                && !spanning.iter().any(|known| known.spec.name == *name)
-            {
-                note(name, networks.replace_services(name, Vec::new()).await);
+            if there.overlay.is_some() && !spanning.iter().any(|known| known.spec.name == *name) {
+                fill(networks, &self.inner.node, name, (Vec::new(), Vec::new())).await;
             }
         }
         for network in spanning {

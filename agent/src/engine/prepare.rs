@@ -28,6 +28,8 @@ use crate::task::{Containers, PrepareError, PrepareRequest, TaskContainer};
 impl EngineMachine {
     pub(super) async fn create(&self, order: &PrepareRequest) -> Result<TaskContainer, PrepareError> {
         let task = &order.task;
+        self.check_task_data(task).await?;
+
         let mesh = task.mesh().and_then(|given| order.networks.iter().find(|network| network.id == given.network));
         let mesh = mesh.map(|network| network.spec.name.clone());
         for network in &order.networks {
@@ -77,8 +79,10 @@ impl EngineMachine {
         {
             spec.probes.get_or_insert_default().startup.get_or_insert_with(|| Probe::until_listening(port));
         }
-        let left = self.inner.handover.get(task);
-        if !task.spec.renew_anon_volumes && !left.is_empty() {
+        let left = [self.claimed_anonymous_volumes(task), self.inner.handover.get(task)].concat();
+        if task.spec.renew_anon_volumes {
+            self.give_up_anonymous_volumes(task).await;
+        } else if !left.is_empty() {
             let image = self.inner.engine.images().get(&spec.image).await.map_err(|error| chain(&error))?;
             take_over(&mut spec, &image.config.config.volumes, left);
         }
@@ -120,7 +124,11 @@ impl EngineMachine {
         let label = |key: &str| found.effective.labels.get(key).map(String::as_str);
         let same = label(label::TASK_SERVICE) == Some(task.service.as_str())
             && label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str());
-        if same && has_addresses(&found.spec, task) && devices::has_task_devices(&found.spec, task) {
+        if same
+            && has_addresses(&found.spec, task)
+            && devices::has_task_devices(&found.spec, task)
+            && self.has_claimed_data(&found, task)
+        {
             return Ok(Some(found.id.to_string()));
         }
         let same_project = task.project.is_some() && label(label::PROJECT) == task.project.as_deref();

@@ -3,12 +3,15 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
-use hoist_engine::Engine;
-use hoist_network::{Overlay, Subnet};
+use hoist_engine::{Engine, ErrorKind};
+use hoist_network::{Network, Overlay, Subnet};
 use hoist_proto::{
-    id::{NetworkId, NodeId, VolumeId},
+    id::{NetworkId, NodeId},
     label::{CONFIG_HASH, PROJECT},
-    spec::{ClusterNetwork, ClusterVolume, ENCRYPTED_OPTION, IpamPool, NetworkSpec, OVERLAY_DRIVER},
+    spec::{
+        ClaimHolders, ClusterNetwork, ClusterVolume, DeletionCause, ENCRYPTED_OPTION, IpamPool, NetworkSpec,
+        OVERLAY_DRIVER,
+    },
 };
 use hoist_toolbox::chain;
 use tokio::sync::{Mutex, Notify};
@@ -33,11 +36,10 @@ struct NodeResourcesInner {
     freed: Notify,
 }
 
-/// Networks and volumes that containers still use although their records are gone.
+/// Networks that containers still use although their records are gone. Volumes are never removed later than the command.
 #[derive(Default)]
 struct PendingRemovals {
     networks: BTreeMap<NetworkId, ClusterNetwork>,
-    volumes: BTreeMap<VolumeId, ClusterVolume>,
 }
 
 impl NodeResources {
@@ -99,7 +101,9 @@ impl NodeResources {
                 ));
             }
             (Some(there), false)
-                if label(CONFIG_HASH).as_ref() == record.spec.labels.get(CONFIG_HASH) && there.overlay == overlay =>
+                if label(CONFIG_HASH).as_ref() == record.spec.labels.get(CONFIG_HASH)
+                    && there.overlay == overlay
+                    && has_gateway(there, record, own) =>
             {
                 // After a boot, the links that the network needs may have appeared later than the daemon.
                 return match networks.retry_create(name).await {
@@ -155,14 +159,12 @@ impl NodeResources {
 
     /// Ensures that the volume exists. The error is shown to users.
     pub(super) async fn ensure_volume(&self, record: &ClusterVolume) -> Result<(), String> {
-        let mut pending = self.inner.making.lock().await;
-        // An earlier `down -v` may have failed to remove the volume. That pending removal must not apply to data
-        // written from now on.
-        pending.volumes.retain(|_, earlier| earlier.spec.name != record.spec.name);
+        let _in_order = self.inner.making.lock().await;
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
         let made = tokio::task::spawn_blocking(move || {
             let name = &record.spec.name;
+            volumes.check_claimed_volume(name).map_err(|error| chain(&error))?;
             match volumes.inspect(name) {
                 Ok(_) => return Ok(()),
                 Err(hoist_volume::Error::NotFound(_)) if record.external => {
@@ -173,7 +175,7 @@ impl NodeResources {
             }
             let resource = format!("Volume {name}");
             progress.publish_resource_state(&resource, "Creating", None);
-            match volumes.create(record.spec.clone()) {
+            match volumes.ensure(record.spec.clone()) {
                 Ok(_) => {
                     progress.publish_resource_state(&resource, "Created", None);
                     Ok(())
@@ -216,6 +218,7 @@ impl NodeResources {
                 self.inner.progress.publish_resource_state(&resource, "Removed", None)
             }
             Err(error) => {
+                tracing::info!(network = name, error = chain(&error), "cannot remove a network now");
                 if first {
                     self.inner.progress.publish_resource_state(&resource, "Error", Some(chain(&error)));
                 }
@@ -229,7 +232,7 @@ impl NodeResources {
         if record.external {
             return;
         }
-        let mut pending = self.inner.making.lock().await;
+        let _in_order = self.inner.making.lock().await;
         let there = self.inner.engine.volumes().inspect(&record.spec.name);
         let is_foreign = there.is_ok_and(|there| there.labels.get(PROJECT) != record.project.as_ref());
         let resource = format!("Volume {}", record.spec.name);
@@ -238,25 +241,16 @@ impl NodeResources {
             return self.inner.progress.publish_resource_state(&resource, "Kept", Some(why));
         }
         self.inner.progress.publish_resource_state(&resource, "Removing", None);
-        self.try_drop_volume(&mut pending, record, true).await;
-    }
-
-    async fn try_drop_volume(&self, pending: &mut PendingRemovals, record: ClusterVolume, first: bool) {
-        let (volumes, name) = (self.inner.engine.volumes().clone(), record.spec.name.clone());
-        let resource = format!("Volume {name}");
-        let removed = tokio::task::spawn_blocking(move || volumes.remove(&name)).await;
-        match removed {
-            Ok(Ok(()) | Err(hoist_volume::Error::NotFound(_))) => {
-                self.inner.progress.publish_resource_state(&resource, "Removed", None);
-            }
-            Ok(Err(error)) => {
-                if first {
-                    self.inner.progress.publish_resource_state(&resource, "Error", Some(chain(&error)));
-                }
-                pending.volumes.insert(record.id.clone(), record);
-            }
-            Err(_) => drop(pending.volumes.insert(record.id.clone(), record)),
-        }
+        // The managers have checked that no other service needs it.
+        let deleted =
+            self.inner.engine.delete_volume(&record.spec.name, DeletionCause::Down, ClaimHolders::none()).await;
+        let (state, why) = match deleted {
+            Ok(()) => ("Removed", None),
+            Err(error) if error.kind() == ErrorKind::NotFound => ("Removed", None),
+            Err(error) if error.kind() == ErrorKind::Conflict => ("Kept", Some(chain(&error))),
+            Err(error) => ("Error", Some(chain(&error))),
+        };
+        self.inner.progress.publish_resource_state(&resource, state, why);
     }
 
     /// Retries the pending removals after a container was removed.
@@ -264,9 +258,6 @@ impl NodeResources {
         let mut pending = self.inner.making.lock().await;
         for (_, record) in std::mem::take(&mut pending.networks) {
             self.try_drop_network(&mut pending, record, false).await;
-        }
-        for (_, record) in std::mem::take(&mut pending.volumes) {
-            self.try_drop_volume(&mut pending, record, false).await;
         }
         drop(pending);
         self.inner.freed.notify_waiters();
@@ -284,6 +275,13 @@ enum EnsureNetworkOutcome {
     Made,
     /// An older network of the same name is still in use; contains the reason.
     Held(String),
+}
+
+/// Returns whether a network has the node's address on the routing mesh. A machine that has left and joined again at once may
+/// still have that of its former node.
+fn has_gateway(there: &Network, record: &ClusterNetwork, own: &[IpAddr]) -> bool {
+    let Some(own) = own.iter().find(|address| record.spec.ingress && address.is_ipv4()) else { return true };
+    there.subnets.iter().any(|subnet| subnet.gateway == *own)
 }
 
 /// Returns how the node takes part in a network that spans nodes; a standalone machine uses a bridge instead.

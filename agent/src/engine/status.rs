@@ -18,6 +18,7 @@ pub(super) fn from_container(container: &Container, before: &TaskStatus) -> Task
     status.image_id = Some((&container.image_id).into());
     status.restart_count = state.restart_count;
     status.pid = state.pid;
+    status.withholds_ports = state.withholds_ports;
     status.interrupted = state.interrupted && !state.stopped_by_hand;
     status.health = match state.health.as_ref().map(|health| health.status) {
         None => HealthState::None,

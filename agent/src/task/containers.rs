@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterNetwork, ClusterVolume, Task, TaskCheckpoint, TaskState, TaskStatus},
+    spec::{Claim, ClusterNetwork, ClusterVolume, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
 };
 use tokio::sync::{Notify, watch};
 
@@ -20,6 +20,24 @@ pub trait Containers: Send + Sync + 'static {
     /// Creates the task's container, and everything that it needs before it can start. An existing container of the same
     /// definition is used again.
     async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError>;
+
+    /// Returns the claim that a container's start would record, if it would record one.
+    async fn intended_claim(&self, id: &str) -> Option<Claim> {
+        let _ = id;
+        None
+    }
+
+    /// Returns the running containers of services that can write to one of this container's sources.
+    fn other_writers(&self, id: &str) -> Vec<OtherWriter> {
+        let _ = id;
+        Vec::new()
+    }
+
+    /// Makes a container start without its published ports, or gives them to it.
+    async fn withhold_ports(&self, id: &str, withholds: bool) -> Result<(), String> {
+        let _ = (id, withholds);
+        Ok(())
+    }
 
     /// Starts a container; succeeds if it is already running.
     async fn start(&self, id: &str) -> Result<(), ContainerStartError>;

@@ -12,14 +12,16 @@ use hoist_proto::spec::{HealthState, RestartCondition, Task, TaskState, TaskStat
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
+use super::{
+    ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer, data::finish_announcement,
+};
 use crate::{Machine, worker::Worker};
 
 /// The pause before a failed stop or removal is retried; doubled each time.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// How often to look whether a port or an address has become free.
-const PREDECESSOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to look whether a port, an address or data has become free.
+pub(super) const PREDECESSOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Drives one task.
 pub(crate) struct TaskDriver {
@@ -30,6 +32,7 @@ pub(crate) struct TaskDriver {
     retry: Duration,
     /// Whether the manager's signal has been sent.
     signalled: bool,
+    pub(super) waits_for_writer_since: Option<tokio::time::Instant>,
     /// Set when the node has moved to another cluster, in which case the container is left untouched.
     left_alone: Arc<AtomicBool>,
 }
@@ -50,7 +53,16 @@ pub(super) enum NextStep {
 impl TaskDriver {
     pub(crate) fn new(worker: Worker, desired: watch::Receiver<Task>, left_alone: Arc<AtomicBool>) -> Self {
         let status = desired.borrow().status.clone();
-        Self { worker, desired, status, container: None, retry: INITIAL_RETRY_DELAY, signalled: false, left_alone }
+        Self {
+            worker,
+            desired,
+            status,
+            container: None,
+            retry: INITIAL_RETRY_DELAY,
+            signalled: false,
+            waits_for_writer_since: None,
+            left_alone,
+        }
     }
 
     pub(super) fn machine(&self) -> Arc<dyn Machine> {
@@ -159,7 +171,11 @@ impl TaskDriver {
             }
             TaskState::Ready if task.desired < TaskState::Running => NextStep::Wait,
             TaskState::Ready if self.waits_for_predecessor(task) => NextStep::Pause(PREDECESSOR_POLL_INTERVAL),
-            TaskState::Ready | TaskState::Starting => self.start(task).await,
+            TaskState::Ready => match self.wait_for_other_writers(task) {
+                Some(next) => next,
+                None => self.start(task).await,
+            },
+            TaskState::Starting => self.start(task).await,
             TaskState::Running => self.look(task).await,
             // The task has ended, but a user may start its container again.
             _ => self.look_again(task).await,
@@ -210,6 +226,10 @@ impl TaskDriver {
             self.set(status);
             return NextStep::Again;
         }
+        let announced = match self.announce_claim(task).await {
+            Ok(announced) => announced,
+            Err(next) => return next,
+        };
         self.report(TaskState::Starting, "being started");
         if self.restore_checkpoint(task).await {
             return self.look(task).await;
@@ -218,7 +238,16 @@ impl TaskDriver {
             self.fail(TaskState::Failed, "cannot be started", "its container is gone".into());
             return NextStep::Again;
         };
-        match self.machine().start(&container.id).await {
+        if task.is_on_trial
+            && let Err(error) = self.machine().withhold_ports(&container.id, true).await
+        {
+            self.fail(TaskState::Rejected, "cannot be started", error);
+            return NextStep::Again;
+        }
+
+        let started = self.machine().start(&container.id).await;
+        finish_announcement(announced.filter(|_| started.is_ok())).await;
+        match started {
             Ok(()) => self.look(task).await,
             Err(ContainerStartError::Hook(why)) => {
                 self.status.hook_error = Some(why.into());
@@ -253,6 +282,16 @@ impl TaskDriver {
         };
         if now.interrupted && self.survives_reboot(task) {
             return self.resume(task, now.exit_code).await;
+        }
+        if now.withholds_ports
+            && !task.is_on_trial
+            && let Some(container) = &self.container
+        {
+            if let Err(error) = self.machine().withhold_ports(&container.id, false).await {
+                self.set(TaskStatus { error: Some(error.clone()), ..now });
+                return self.retry_later("cannot publish its ports", error);
+            }
+            return NextStep::Again;
         }
         let is_unhealthy =
             now.state == TaskState::Running && !now.is_restarting() && now.health == HealthState::Unhealthy;

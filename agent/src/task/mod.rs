@@ -5,6 +5,7 @@
 
 mod checkpoint;
 mod containers;
+mod data;
 mod driver;
 mod predecessors;
 mod reboot;

@@ -2,6 +2,10 @@
 
 use std::io;
 
+use hoist_proto::spec::WrittenData;
+
+use crate::Absence;
+
 /// A volume operation that failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -20,6 +24,34 @@ pub enum Error {
         /// Short ids of the containers.
         users: Vec<String>,
     },
+    /// A service that exists has written to the volume.
+    #[error("volume is in use: {name} has the data of service {service}")]
+    Claimed {
+        /// The volume's name.
+        name: String,
+        /// The service's name.
+        service: String,
+    },
+    /// What a service has written is not there, and nothing empty may take its place.
+    #[error(
+        "{data}, to which service {service} has written, {absence}: mount its disk, restore a backup, or start empty with \
+         \"hoist volume forget {}\"",
+        data.short_source()
+    )]
+    Missing {
+        /// What is claimed.
+        data: Box<WrittenData>,
+        /// The service's name.
+        service: String,
+        /// What was found instead.
+        absence: Absence,
+    },
+    /// The trash has no such volume.
+    #[error("no such deleted volume: {0}; \"hoist volume ls --deleted\" lists them")]
+    NotDeleted(String),
+    /// A deleted volume cannot get its name back.
+    #[error("volume {0} exists; remove it first, or give the deleted one another name with --as")]
+    NameTaken(String),
     /// The driver does not exist. Docker's clients recognise the error by its first words.
     #[error("error looking up volume plugin {0}: plugin {0:?} not found: the only driver is \"local\"")]
     NoDriver(String),

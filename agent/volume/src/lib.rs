@@ -4,6 +4,9 @@
 //! the containers that use them, and the `local` driver's mounts (`type`, `o`, `device`), which exist as long as a
 //! container uses the volume. It knows nothing about containers except their ids.
 //!
+//! It also keeps this node's claims (`<data_root>/claims`), which say what services have written to volumes and to paths of
+//! the host, and the trash (`<data_root>/volumes/.deleted`).
+//!
 //! The entry point is [`VolumeStore`]. [`copy_tree`] and [`verify_tree`] copy the files of a volume
 //! once; [`TreeSender`] and [`receive_tree`] keep a copy up to date while they change.
 #![forbid(unsafe_code)]
@@ -11,6 +14,8 @@
 mod copy;
 mod error;
 mod first_copy;
+mod host_path;
+mod ledger;
 mod local;
 mod model;
 mod volumes;
@@ -19,7 +24,7 @@ pub use copy::{CopyError, CopyProgress, TreeSender, TreeSummary, copy_tree, meas
 pub use error::Error;
 pub use first_copy::InitialVolumeCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
-pub use volumes::{DirectoryPermissions, StagingDirectory, VolumeStore, subpath};
+pub use volumes::{Absence, DirectoryPermissions, PendingClaim, StagingDirectory, VolumeStore, subpath};
 
 /// The label of a copied volume, with the [`TreeSummary::fingerprint`] that its source had.
 pub const COPY_FINGERPRINT_LABEL: &str = "hoist.copy.fingerprint";

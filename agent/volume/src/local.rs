@@ -67,7 +67,7 @@ pub(crate) fn unmount(target: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn is_mounted(target: &Path) -> io::Result<bool> {
+pub(crate) fn is_mounted(target: &Path) -> io::Result<bool> {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
     let stat = statx(CWD, target, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?;
     Ok(stat.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))

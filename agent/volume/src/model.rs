@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use hoist_proto::clock::Timestamp;
+use hoist_proto::{clock::Timestamp, spec::ClaimHolders};
 use serde::{Deserialize, Serialize};
 
 /// An existing volume.
@@ -19,6 +19,12 @@ pub struct Volume {
     /// Whether the volume was created without a name, for one container.
     #[serde(default)]
     pub anonymous: bool,
+    /// Distinguishes it from an earlier or later volume of its name. Volumes of earlier releases have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+    /// How often its files have been moved or restored.
+    #[serde(default)]
+    pub generation: u64,
     /// The host directory that contains the volume's files.
     #[serde(skip)]
     pub mountpoint: PathBuf,
@@ -45,6 +51,7 @@ pub struct PruneOptions {
     pub without_labels: Vec<String>,
     /// Volumes that are never pruned, because services need them.
     pub keep: Vec<String>,
+    pub holders: ClaimHolders,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -52,6 +59,8 @@ pub struct PruneReport {
     pub removed: Vec<String>,
     /// The reclaimed disk space in bytes.
     pub reclaimed: u64,
+    /// The volumes that only a claim has kept, each with the name of its service.
+    pub claimed: BTreeMap<String, String>,
 }
 
 #[cfg(test)]

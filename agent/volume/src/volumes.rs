@@ -1,12 +1,16 @@
 //! The public API for volumes.
 
 mod checkpoints;
+mod claims;
+mod deletion;
 mod import;
 mod moves;
 mod staging;
+mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::clock::{Clock, SystemClock};
@@ -15,10 +19,13 @@ use hoist_proto::spec::VolumeSpec;
 use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
+use tokio::sync::Notify;
 
-use crate::model::{PruneOptions, PruneReport, Volume, VolumeRecord};
+use crate::ledger::Ledger;
+use crate::model::{Volume, VolumeRecord};
 use crate::{Error, InitialVolumeCopy, local};
 
+pub use claims::{Absence, PendingClaim};
 pub use staging::StagingDirectory;
 
 const VOLUME_RECORD_FILE: &str = "volume.json";
@@ -40,6 +47,11 @@ struct VolumeStoreInner {
     root: PathBuf,
     entries: Mutex<BTreeMap<String, VolumeEntry>>,
     moves: Mutex<moves::MovesInProgress>,
+    ledger: Ledger,
+    keeps_deleted: AtomicBool,
+    trash_filled: Notify,
+    /// The bytes of the deleted volumes that have been measured, by id.
+    trash_sizes: Mutex<BTreeMap<String, u64>>,
 }
 
 struct VolumeEntry {
@@ -79,29 +91,52 @@ impl VolumeStore {
             if name.starts_with('.') {
                 // Either its removal or copy was interrupted, or it is not ours, such as a file server's `.snapshot`.
                 if name.ends_with(REMOVED_SUFFIX) || name.ends_with(INCOMING_SUFFIX) {
-                    fs_err::remove_dir_all(dir.path())?;
+                    deletion::erase(&dir.path())?;
                 }
                 continue;
             }
-            let data = dir.path().join(VOLUME_DATA_DIR);
-            if !data.is_dir() {
+            let Some(volume) = load(&root, &name) else {
                 // The volume's creation or removal was interrupted; it contains no data.
                 let _ = std::fs::remove_file(dir.path().join(VOLUME_RECORD_FILE));
                 let _ = std::fs::remove_dir(dir.path());
                 continue;
-            }
-            let record = std::fs::read(dir.path().join(VOLUME_RECORD_FILE)).ok();
-            let record = record.and_then(|json| json::from_slice::<VolumeRecord>(&json).ok());
-            let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
-            volume.name.clone_from(&name);
-            volume.mountpoint = data;
+            };
             entries.insert(name, VolumeEntry::new(volume));
         }
-        Ok(Self { inner: Arc::new(VolumeStoreInner { root, entries: Mutex::new(entries), moves: Mutex::default() }) })
+
+        let inner = VolumeStoreInner {
+            root,
+            entries: Mutex::new(entries),
+            moves: Mutex::default(),
+            ledger: Ledger::open(data_root),
+            keeps_deleted: AtomicBool::new(true),
+            trash_filled: Notify::new(),
+            trash_sizes: Mutex::default(),
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Reads a volume from the disk again.
+    fn reload(&self, name: &str) {
+        let mut entries = self.entries();
+        match (load(&self.inner.root, name), entries.get_mut(name)) {
+            (Some(volume), Some(entry)) => entry.volume = volume,
+            (Some(volume), None) => drop(entries.insert(name.to_owned(), VolumeEntry::new(volume))),
+            (None, _) => drop(entries.remove(name)),
+        }
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<String, VolumeEntry>> {
         self.inner.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Like [`Self::create`], for a volume that is needed but was not asked for: it never stands in for a claimed one.
+    ///
+    /// # Errors
+    /// [`Error::Missing`], and those of [`Self::create`].
+    pub fn ensure(&self, spec: VolumeSpec) -> Result<Volume, Error> {
+        self.check_claimed_volume(&spec.name)?;
+        self.create(spec)
     }
 
     /// Creates a volume, or returns the existing one of this name. An empty name creates an anonymous one.
@@ -122,6 +157,11 @@ impl VolumeStore {
             }
             return Ok(entry.seen());
         }
+        // Its disk may have been mounted since the daemon started.
+        if let Some(volume) = load(&self.inner.root, &name) {
+            entries.insert(name, VolumeEntry::new(volume.clone()));
+            return Ok(volume);
+        }
         let mut volume = new_volume(name.clone(), spec);
         volume.anonymous = anonymous;
         if anonymous {
@@ -130,7 +170,7 @@ impl VolumeStore {
         let dir = self.inner.root.join(&name);
         volume.mountpoint = dir.join(VOLUME_DATA_DIR);
         if let Err(error) = write(&dir, &volume) {
-            let _ = std::fs::remove_dir_all(&dir);
+            let _ = deletion::erase(&dir);
             return Err(error.into());
         }
         let entry = VolumeEntry::new(volume);
@@ -150,57 +190,6 @@ impl VolumeStore {
     /// Returns all volumes, sorted by name.
     pub fn list(&self) -> Vec<Volume> {
         self.entries().values().map(VolumeEntry::seen).collect()
-    }
-
-    /// Removes a volume and its files.
-    ///
-    /// # Errors
-    /// [`Error::InUse`] names the containers.
-    pub fn remove(&self, name: &str) -> Result<(), Error> {
-        let mut entries = self.entries();
-        let entry = entries.get(name).ok_or_else(|| Error::NotFound(name.into()))?;
-        if !entry.users.is_empty() {
-            let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
-            return Err(Error::InUse { name: name.into(), users });
-        }
-        self.check_not_sealed(name)?;
-        local::unmount(&entry.volume.mountpoint)?;
-        let dir = self.inner.root.join(name);
-        // Rename it first, so that a crash in between does not leave a volume that has lost some of its files.
-        let doomed = self.inner.root.join(format!(".{name}{REMOVED_SUFFIX}"));
-        fs_err::rename(&dir, &doomed)?;
-        entries.remove(name);
-        drop(entries);
-        Ok(fs_err::remove_dir_all(&doomed)?)
-    }
-
-    /// Removes volumes that no container uses.
-    ///
-    /// # Errors
-    /// Reports the first volume that cannot be removed.
-    pub fn prune(&self, options: &PruneOptions) -> Result<PruneReport, Error> {
-        let mut report = PruneReport::default();
-        let unused = self.list().into_iter().filter(|volume| {
-            let has = |label: &String| has_label(&volume.labels, label);
-            volume.users.is_empty()
-                && !options.keep.contains(&volume.name)
-                && (options.all || volume.anonymous)
-                && options.labels.iter().all(has)
-                && !options.without_labels.iter().any(has)
-        });
-        for volume in unused {
-            let size = self.size(&volume.name).unwrap_or(0);
-            match self.remove(&volume.name) {
-                Ok(()) => {
-                    report.reclaimed += size;
-                    report.removed.push(volume.name);
-                }
-                // A container has started to use it meanwhile, or another call has removed it.
-                Err(Error::InUse { .. } | Error::NotFound(_) | Error::Sealed { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(report)
     }
 
     /// Records that a container uses the volume, running or not.
@@ -355,6 +344,21 @@ fn open_subpath(root: &Path, sub: &str) -> Result<std::os::fd::OwnedFd, Error> {
     })
 }
 
+fn read_record(dir: &Path) -> Option<Volume> {
+    let bytes = std::fs::read(dir.join(VOLUME_RECORD_FILE)).ok()?;
+    Some(json::from_slice::<VolumeRecord>(&bytes).ok()?.volume)
+}
+
+/// Reads a volume from its directory; `None` if that has no files of one.
+fn load(root: &Path, name: &str) -> Option<Volume> {
+    let dir = root.join(name);
+    let mountpoint = Some(dir.join(VOLUME_DATA_DIR)).filter(|data| data.is_dir())?;
+
+    let without_record = || Volume { identity: None, ..new_volume(name.to_owned(), VolumeSpec::default()) };
+    let volume = read_record(&dir).unwrap_or_else(without_record);
+    Some(Volume { name: name.to_owned(), mountpoint, ..volume })
+}
+
 fn new_volume(name: String, spec: VolumeSpec) -> Volume {
     Volume {
         name,
@@ -363,6 +367,8 @@ fn new_volume(name: String, spec: VolumeSpec) -> Volume {
         labels: spec.labels,
         created: SystemClock.now(),
         anonymous: false,
+        identity: Some(hoist_toolbox::hex(&hoist_toolbox::random::<16>())),
+        generation: 0,
         mountpoint: PathBuf::new(),
         users: Vec::new(),
     }

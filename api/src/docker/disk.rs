@@ -6,6 +6,7 @@ use axum::{Json, extract::State as With};
 use hoist_engine::{Container, ContainerListOptions};
 use hoist_image::{ImageListFilter, ImageSummary};
 use hoist_proto::clock::Timestamp;
+use hoist_proto::spec::DeletionCause;
 
 use super::{containers::list::sized_summary, images, volumes};
 use crate::{
@@ -61,7 +62,13 @@ pub async fn usage(
             answer.volumes = Some(lines.clone());
         }
         answer.volume_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
-        answer.replaced_volumes = with_volumes(&state, |store| Ok(store.replaced_sizes())).await?;
+
+        for volume in with_volumes(&state, |store| Ok(store.deleted())).await? {
+            match volume.cause {
+                DeletionCause::Replaced => answer.replaced_volumes.push(volume.bytes),
+                _ => answer.deleted_volumes.push(volume.bytes),
+            }
+        }
     }
     if wanted("build-cache") {
         let (lines, sum) = build_cache_usage(&state).await?;

@@ -17,6 +17,8 @@ use crate::{
     params::QueryParams,
     translate::swarm as translate,
 };
+use hoist_engine::{ContainerListOptions, StopOptions};
+use hoist_proto::label;
 
 const NOT_A_MANAGER_MESSAGE: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
 
@@ -158,7 +160,25 @@ pub async fn join(
 
 /// `POST /swarm/leave`
 pub async fn leave(With(state): With<ApiState>, params: QueryParams) -> Result<StatusCode, ApiError> {
-    state.member.leave(params.flag("force")).await?;
+    let is_forced = params.flag("force");
+    let mut sessions = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
+    sessions.retain(|container| state.member.is_active() && container.spec.labels.contains_key(label::SESSION));
+    if !sessions.is_empty() && !is_forced {
+        let names: Vec<&str> =
+            sessions.iter().map(|container| container.spec.labels[label::SESSION].as_str()).collect();
+        return Err(ApiError::conflict(format!(
+            "this node has the only copy of the files of these sessions: {}; drain it and start them, which moves their \
+             files, or use --force, which leaves their stopped containers here",
+            names.join(", ")
+        )));
+    }
+
+    state.member.leave(is_forced).await?;
+    for container in sessions.iter().filter(|container| container.state.status.is_up()) {
+        if let Err(error) = state.engine.stop(container.id.as_str(), StopOptions::default()).await {
+            tracing::warn!(container = container.name, %error, "cannot stop a session's container");
+        }
+    }
     Ok(StatusCode::OK)
 }
 

@@ -7,9 +7,9 @@ use axum::{
     extract::{Path, State as With},
     http::StatusCode,
 };
-use hoist_engine::EventActor;
+use hoist_engine::{EventActor, NewVolume};
 use hoist_proto::label;
-use hoist_proto::spec::{BackupPolicy, VolumeMove, VolumeSpec};
+use hoist_proto::spec::{BackupPolicy, ClaimHolders, DeletionCause, VolumeMove, VolumeSpec};
 use hoist_volume::{PruneOptions, Volume, VolumeStore};
 
 use crate::{
@@ -71,9 +71,10 @@ pub async fn create(
     BackupPolicy::of_labels(&body.labels)
         .map_err(|why| ApiError::bad_request(format!("invalid labels {}*: {why}", BackupPolicy::LABEL_PREFIX)))?;
     // Compose creates a project's volumes implicitly.
-    if body.labels.contains_key(label::PROJECT)
+    let is_implicit = body.labels.contains_key(label::PROJECT);
+    if is_implicit
         && body.driver_opts.is_empty()
-        && let Some(warning) = state.engine.check_new_volume(&body.name).await?
+        && let Some(warning) = state.engine.check_new_volume(&body.name, NewVolume::Empty).await?
     {
         tracing::warn!("{warning}");
     }
@@ -82,7 +83,8 @@ pub async fn create(
     let name = spec.name.clone();
     let (existed, volume) = with_volumes(&state, move |volumes| {
         let existed = !name.is_empty() && volumes.inspect(&name).is_ok();
-        Ok((existed, volumes.create(spec)?))
+        let volume = if is_implicit { volumes.ensure(spec)? } else { volumes.create(spec)? };
+        Ok((existed, volume))
     })
     .await?;
     if !existed {
@@ -112,32 +114,38 @@ pub async fn remove(
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<StatusCode, ApiError> {
-    let is_unused =
-        state.engine.volumes().inspect(&name).is_ok_and(|volume| volume.users.is_empty() && !volume.anonymous);
-    if is_unused
-        && !params.flag("force")
-        && let Some(user) = state.engine.resources_in_use().await.and_then(|mut in_use| in_use.volumes.remove(&name))
-    {
+    let is_forced = params.flag("force");
+    let holders = if is_forced { ClaimHolders::none() } else { check_unneeded(&state, &name).await? };
+    let cause = if params.flag("undoable") { DeletionCause::Down } else { DeletionCause::Removal };
+
+    match state.engine.delete_volume(&name, cause, holders).await.map_err(ApiError::from) {
+        Ok(()) => forget(&state, std::slice::from_ref(&name)).await,
+        // With `force`, a missing volume is not an error.
+        Err(err) if err.status == StatusCode::NOT_FOUND && is_forced => {}
+        Err(err) => return Err(err),
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Refuses to remove a volume that a service or a job needs. Returns the claims that still count: none, unless no manager
+/// could be asked.
+async fn check_unneeded(state: &ApiState, name: &str) -> Result<ClaimHolders, ApiError> {
+    let volumes = state.engine.volumes();
+    let is_claimed = || !volumes.claims_on(&[name.to_owned()]).is_empty();
+    if !volumes.inspect(name).is_ok_and(|volume| volume.users.is_empty() && (!volume.anonymous || is_claimed())) {
+        return Ok(ClaimHolders::none());
+    }
+
+    let in_use = state.engine.resources_in_use().await.unwrap_or_default();
+    if let Some(user) = in_use.volumes.get(name) {
         return Err(ApiError::conflict(format!(
             "volume is in use: {name} by {user}; remove that first, or use --force"
         )));
     }
-    let wanted = name.clone();
-    let removed = with_volumes(&state, move |volumes| {
-        let driver = volumes.inspect(&wanted)?.driver;
-        volumes.remove(&wanted).map(|()| driver)
+    Ok(match in_use.claim_holders {
+        ClaimHolders::Unknown => ClaimHolders::Unknown,
+        ClaimHolders::Services(_) => ClaimHolders::none(),
     })
-    .await;
-    match removed {
-        Ok(driver) => {
-            forget(&state, std::slice::from_ref(&name)).await;
-            publish(&state, "destroy", &name, BTreeMap::from([("driver".to_owned(), driver)]));
-        }
-        // With `force`, a missing volume is not an error.
-        Err(err) if err.status == StatusCode::NOT_FOUND && params.flag("force") => {}
-        Err(err) => return Err(err),
-    }
-    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Tells the cluster that volumes were removed, so that tasks with data in them are no longer bound to this node.
@@ -157,18 +165,19 @@ pub async fn prune(
     let filters = params.filters()?.only(&["all", "label", "label!"])?;
     // Before version 1.42, named volumes were removed too.
     let all = filters.flag("all")?.unwrap_or(version < ApiVersion(1, 42));
-    let keep = match state.engine.resources_in_use().await {
-        Some(in_use) => in_use.volumes.into_keys().collect(),
+    let (keep, holders) = match state.engine.resources_in_use().await {
+        Some(in_use) => (in_use.volumes.into_keys().collect(), in_use.claim_holders),
         None if all => {
             return Err(ApiError::unavailable(
                 "cannot prune named volumes while this node's part of the cluster is not running, as services may need them: see \"hoist info\", or remove them by name",
             ));
         }
-        None => Vec::new(),
+        None => (Vec::new(), ClaimHolders::Unknown),
     };
     let options = PruneOptions {
         all,
         keep,
+        holders,
         labels: filters.get("label").to_vec(),
         without_labels: filters.get("label!").to_vec(),
     };
@@ -181,5 +190,6 @@ pub async fn prune(
     Ok(Json(dto::VolumePruneResponse {
         volumes_deleted: (!report.removed.is_empty()).then_some(report.removed),
         space_reclaimed: report.reclaimed,
+        volumes_kept: report.claimed,
     }))
 }

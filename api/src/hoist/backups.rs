@@ -15,8 +15,8 @@ use hoist_manager::control::ControlApi;
 use hoist_proto::{
     id::NodeId,
     spec::{
-        AddedBackupTarget, BackupHistory, BackupMode, BackupSummary, BackupTarget, NewBackupTarget, RestoreOptions,
-        SecretText, VolumeFacts, VolumeStep,
+        AddedBackupTarget, BackupHistory, BackupMode, BackupSummary, BackupTarget, NewBackupTarget, NodeState,
+        RestoreOptions, SecretText, VolumeFacts, VolumeStep,
     },
 };
 
@@ -129,10 +129,11 @@ fn on_node(
     state: &ApiState,
     node: NodeId,
     volume: String,
+    warnings: Vec<String>,
     work: impl Future<Output = Result<String, ApiError>> + Send + 'static,
 ) -> Response {
     let asking = state.clone();
-    with_progress(state, async { work.await.map_err(|error| error.message) }, move || {
+    with_progress(state, warnings, async { work.await.map_err(|error| error.message) }, move || {
         let (state, node, step) = (asking.clone(), node.clone(), VolumeStep::Progress { volume: volume.clone() });
         async move { take_step(&state, &node, step).await.ok().flatten() }
     })
@@ -146,7 +147,8 @@ pub async fn run(
 ) -> Result<Response, ApiError> {
     let (working, name, to) = (state.clone(), volume.clone(), params.text("to").map(str::to_owned));
     let work = async move { back_up(&working, &name, to).await.map(|id| format!("Stored as {id:.8}")) };
-    Ok(on_node(&state, node_of(&state, &volume)?, volume, work))
+    let gaps = state.control()?.backup_gaps(&volume).into_iter().collect();
+    Ok(on_node(&state, node_of(&state, &volume)?, volume, gaps, work))
 }
 
 /// Backs a volume up, and records the outcome. Returns the id of the snapshot.
@@ -184,7 +186,8 @@ pub async fn back_up(state: &ApiState, volume: &str, to: Option<String>) -> Resu
         Ok(id)
     };
     let stored = stored.await;
-    if is_own_target {
+    // A backup to another target than the volume's own must not put off its schedule.
+    if is_own_target || policy.to.is_none() && stored.is_ok() {
         let record = control.change_automation(|automation| {
             let history = automation.backups.entry(volume.to_owned()).or_default();
             match &stored {
@@ -257,25 +260,46 @@ pub async fn restore(
             "the backup of volume {volume} is a dump; restore it with --as NAME, and load its file \"dump\""
         )));
     }
-    let node = match (options.node.map(|node| control.node(&node)).transpose()?, control.node_of_volume(&name)) {
-        (Some(wanted), Some(holder)) if wanted.id != holder.id => {
-            return Err(ApiError::conflict(format!(
-                "volume {name} is on node {0}; if that is lost, run hoist node rm {0} first",
-                holder.display_name()
-            )));
-        }
-        (Some(wanted), _) => wanted.id,
-        (None, _) => node_of(&state, &name)?,
-    };
+    let node = restore_node(&state, &name, options.node.as_deref())?;
+    let generation = control.next_generation(&name);
     let target = control.backup_targets(Some(&backup.target))?.remove(0).1;
-    let step = VolumeStep::Restore { volume: name.clone(), target, snapshot: backup.id, may_replace };
+    let step = VolumeStep::Restore { volume: name.clone(), target, snapshot: backup.id, may_replace, generation };
     let (working, at, restored) = (state.clone(), node.clone(), name.clone());
     let work = async move {
         let _alone = working.volume_work.restic.lock().await;
         let replaced: Option<String> = take_step(&working, &at, step).await.map_err(failure)?;
-        control.note_restored_volume(&restored, &at).await?;
+        control.note_restored_volume(&restored, &at, generation).await?;
         let kept = replaced.map(|path| format!("; the replaced files stay in {path} for a day")).unwrap_or_default();
         Ok(format!("Restored as of {:.0}{kept}", backup.time))
     };
-    Ok(on_node(&state, node, name, work))
+    Ok(on_node(&state, node, name, Vec::new(), work))
+}
+
+/// Returns the node on which to restore a volume. A copy on a node that is down may be replaced by one elsewhere.
+fn restore_node(state: &ApiState, volume: &str, wanted: Option<&str>) -> Result<NodeId, ApiError> {
+    let control = state.control()?;
+    let wanted = wanted.map(|node| control.node(node)).transpose()?;
+    let holder = control.node_of_volume(volume);
+    let is_down = holder.as_ref().is_some_and(|holder| holder.status.state == NodeState::Down);
+
+    match (wanted, holder) {
+        (Some(wanted), Some(holder)) if wanted.id != holder.id && !is_down => Err(ApiError::conflict(format!(
+            "volume {volume} is on node {}; restore it there, or under another name with --as",
+            holder.display_name()
+        ))),
+        (Some(wanted), Some(holder)) if wanted.id != holder.id => match control.other_data_of_users(volume, &holder.id)
+        {
+            Some(other) => Err(ApiError::conflict(format!(
+                "volume {volume} is on node {0}, and {other}; if that node is lost, run hoist node rm {0} first",
+                holder.display_name()
+            ))),
+            None => Ok(wanted.id),
+        },
+        (Some(wanted), _) => Ok(wanted.id),
+        (None, Some(holder)) if is_down => Err(ApiError::conflict(format!(
+            "volume {volume} is on node {}, which is down; choose another one with --node",
+            holder.display_name()
+        ))),
+        (None, _) => node_of(state, volume),
+    }
 }

@@ -4,6 +4,7 @@
 //! - [`build`]: uploaded contexts, builds and their results.
 //! - [`connect`]: connections to ports in containers.
 //! - [`dashboard`]: turns the dashboard on and off.
+//! - [`data`]: where the data of services is, and the order to give it up. [`deleted_volumes`]: the trash.
 //! - [`devices`]: the devices, their activity and their holders; sets devices aside.
 //! - [`distribution`]: brings images to nodes before tasks need them.
 //! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
@@ -23,6 +24,8 @@ pub mod backups;
 pub mod build;
 pub mod connect;
 pub mod dashboard;
+pub mod data;
+pub mod deleted_volumes;
 pub mod devices;
 pub mod distribution;
 pub mod exec;

@@ -10,15 +10,16 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt, stream};
 use hoist_image::Reference;
 use hoist_manager::control::{ControlError, EventStream};
 use hoist_proto::spec::{
-    DownOptions, Plan, ProjectDetail, ProjectSummary, RevisionSummary, RmOptions, RollbackOptions, ScaleOptions,
-    SentFiles, StartOptions, StopOptions, Task, TaskExplanation, UpRequest,
+    DownOptions, Plan, ProjectDetail, ProjectEvent, ProjectSummary, RevisionSummary, RmOptions, RollbackOptions,
+    ScaleOptions, SentFiles, StartOptions, StopOptions, Task, TaskExplanation, UpRequest,
 };
 use hoist_store::{ProposeError, StoreError};
 
+use super::data;
 use crate::{
     ApiState,
     body::{JsonBody, NullPreservingBody, OptionalBody},
@@ -108,7 +109,36 @@ pub async fn up(
     NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Response, ApiError> {
     request.passed_by = origin_node(&headers);
-    Ok(lines(&state, state.control()?.up(&name, request)))
+    let notices = accept_deleted_paths(&state, &name).await;
+    Ok(lines(&state, notices.chain(state.control()?.up(&name, request))))
+}
+
+/// `POST /hoist/v1/projects/{name}/publish-ports`: opens the ports that an `up` has withheld.
+pub async fn publish_ports(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Response, ApiError> {
+    Ok(lines(&state, state.control()?.publish_ports(&name)))
+}
+
+async fn accept_deleted_paths(state: &ApiState, project: &str) -> impl Stream<Item = ProjectEvent> + use<> {
+    let notices = data::accept_deleted_paths(state, project.to_owned()).await;
+    stream::iter(notices).map(|message| ProjectEvent::Warning { message })
+}
+
+/// Gives up the anonymous volumes of the services that a request has removed, before the request ends. This goes on if the
+/// client disconnects.
+fn with_release(state: &ApiState, project: String, deletes: bool, mut events: EventStream) -> EventStream {
+    let (sender, receiver) = tokio::sync::mpsc::channel(1);
+    let releasing = state.clone();
+    let forward = async move {
+        while let Some(event) = events.next().await {
+            if matches!(event, ProjectEvent::Done | ProjectEvent::Error { .. }) {
+                data::release_anonymous_volumes(&releasing, &project, deletes).await;
+            }
+            let _ = sender.send(event).await;
+        }
+    };
+
+    state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(forward));
+    EventStream::new(receiver)
 }
 
 /// `POST /hoist/v1/projects/{name}/create`: like `up`, but starts nothing.
@@ -160,7 +190,9 @@ pub async fn down(
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<DownOptions>,
 ) -> Result<Response, ApiError> {
-    Ok(lines(&state, state.control()?.down(&name, options)))
+    let deletes = options.volumes;
+    let events = state.control()?.down(&name, options);
+    Ok(lines(&state, with_release(&state, name, deletes, events)))
 }
 
 /// `POST /hoist/v1/projects/{name}/stop`.
@@ -178,7 +210,8 @@ pub async fn start(
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<StartOptions>,
 ) -> Result<Response, ApiError> {
-    Ok(lines(&state, state.control()?.start(&name, options)))
+    let notices = accept_deleted_paths(&state, &name).await;
+    Ok(lines(&state, notices.chain(state.control()?.start(&name, options))))
 }
 
 /// `POST /hoist/v1/projects/{name}/scale`.
@@ -196,11 +229,13 @@ pub async fn rm(
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<RmOptions>,
 ) -> Result<Response, ApiError> {
-    Ok(lines(&state, state.control()?.rm(&name, options)))
+    let deletes = options.volumes;
+    let events = state.control()?.rm(&name, options);
+    Ok(lines(&state, with_release(&state, name, deletes, events)))
 }
 
 /// Sends events as JSON lines. If the client disconnects, the operation continues.
-fn lines(state: &ApiState, events: EventStream) -> Response {
+fn lines(state: &ApiState, events: impl Stream<Item = ProjectEvent> + Send + 'static) -> Response {
     let lines = events.map(|event| {
         let mut line = serde_json::to_vec(&event).map_err(std::io::Error::other)?;
         line.push(b'\n');

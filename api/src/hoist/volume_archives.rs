@@ -8,6 +8,7 @@ use axum::{
     http::header,
     response::IntoResponse,
 };
+use hoist_engine::NewVolume;
 use hoist_image::{
     archive::{ArchiveOptions, archive},
     unpack::{UnpackOptions, unpack},
@@ -41,7 +42,7 @@ pub async fn export(With(state): With<ApiState>, Path(name): Path<String>) -> Re
 pub async fn import(With(state): With<ApiState>, Path(name): Path<String>, body: Body) -> Result<(), ApiError> {
     let (store, mut stream) = (state.engine.volumes().clone(), SyncIoBridge::new(reader(body)));
     // Refuses a second volume of this name in the cluster.
-    let allowed = state.engine.check_new_volume(&name).await;
+    let allowed = state.engine.check_new_volume(&name, NewVolume::Filled).await;
     blocking(move || {
         if let Err(error) = allowed.map_err(ApiError::from).and_then(|_| Ok(store.check_can_arrive(&name)?)) {
             // A client reads the response only after it has sent its data.
@@ -57,7 +58,7 @@ pub async fn import(With(state): With<ApiState>, Path(name): Path<String>, body:
         if unpacked.map_err(|error| invalid(chain(&error)))?.entries == 0 {
             return Err(invalid("the archive is empty".into()));
         }
-        Ok(store.install(&staging, &name, false).map(drop)?)
+        Ok(store.install(&staging, &name, false, 0).map(drop)?)
     })
     .await
 }

@@ -133,6 +133,8 @@ pub(super) async fn back_up(
     target: &BackupTarget,
     policy: &BackupPolicy,
 ) -> Result<String, ApiError> {
+    // A backup of an empty stand-in would displace the good ones.
+    state.engine.volumes().check_claimed_volume(name)?;
     let (volume, cache) = (state.engine.volumes().inspect_stored(name)?, restic_cache(state));
     let (repository, mut tags) = (Repository { target, cache: &cache }, vec![format!("{VOLUME_TAG}{name}")]);
     let staged = state.volume_work.staged.lock().await.take().filter(|(of, _)| of == name);
@@ -172,6 +174,7 @@ pub(super) async fn restore(
     target: &BackupTarget,
     snapshot: &str,
     may_replace: bool,
+    generation: u64,
 ) -> Result<Option<String>, ApiError> {
     let store = state.engine.volumes();
     if !may_replace {
@@ -185,6 +188,6 @@ pub(super) async fn restore(
     state.volume_work.report(name, "Restoring", 0, 0);
     Repository { target, cache: &cache }.restore(snapshot, staging.path()).await.map_err(failure)?;
     let name = name.to_owned();
-    let replaced = with_volumes(state, move |store| store.install(&staging, &name, may_replace)).await?;
+    let replaced = with_volumes(state, move |store| store.install(&staging, &name, may_replace, generation)).await?;
     Ok(replaced.map(|path| path.display().to_string()))
 }

@@ -18,6 +18,7 @@ const STORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Streams the progress of work, and then its outcome. The work goes on if the client disconnects.
 pub(super) fn with_progress<P>(
     state: &ApiState,
+    warnings: Vec<String>,
     work: impl Future<Output = Result<String, String>> + Send + 'static,
     progress: impl Fn() -> P + Send + 'static,
 ) -> Response
@@ -36,7 +37,7 @@ where
                 yield line(VolumeEvent::Progress(progress));
             }
         };
-        yield line(outcome.map_or_else(|message| VolumeEvent::Error { message }, |message| VolumeEvent::Done { message }));
+        yield line(outcome.map_or_else(|message| VolumeEvent::Error { message }, |message| VolumeEvent::Done { message, warnings }));
     };
     ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }
@@ -51,6 +52,7 @@ pub async fn start(
         state.control()?,
         params.text("node").ok_or_else(|| ApiError::bad_request("missing parameter: node"))?.to_owned(),
     );
+    let name = control.full_volume_name(&name);
     let id = control.request_move(&name, &node).await?;
     let (watched, shown) = (id.clone(), state.clone());
     let outcome = async move {
@@ -74,5 +76,5 @@ pub async fn start(
             tokio::time::sleep(STORE_POLL_INTERVAL).await;
         }
     };
-    Ok(with_progress(&state, outcome, move || std::future::ready(shown.volume_work.progress(&id))))
+    Ok(with_progress(&state, Vec::new(), outcome, move || std::future::ready(shown.volume_work.progress(&id))))
 }

@@ -19,13 +19,13 @@ use hoist_proto::{
     label,
     spec::{Node, NodeState, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
 };
-use hoist_toolbox::{blocking, chain, json};
+use hoist_toolbox::{chain, json};
 use hoist_volume::StagingDirectory;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
-use super::{node_reports::is_own, volume_copies};
+use super::{data, deleted_volumes, node_reports::is_own, volume_copies};
 use crate::{
     ApiState,
     body::JsonBody,
@@ -37,7 +37,6 @@ use crate::{
 
 const STREAM_BUFFER_BYTES: usize = 256 << 10;
 const NODE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// What this daemon is doing with volumes.
 #[derive(Debug, Default)]
@@ -99,15 +98,13 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
             with_volumes(&state, move |store| store.seal(&id, &volumes)).await.map(value)?
         }
         VolumeStep::Keep { id, facts } => {
-            with_volumes(&state, move |store| store.keep_arrived(&id, facts.labels)).await.map(value)?
+            with_volumes(&state, move |store| store.keep_arrived(&id, facts)).await.map(value)?
         }
         VolumeStep::Activate { id, volumes } => {
             with_volumes(&state, move |store| store.activate(&id, &volumes)).await.map(value)?
         }
         VolumeStep::Retire { id, volumes } => {
-            with_volumes(&state, move |store| store.retire(&id, &volumes)).await?;
-            expire_replaced_volumes(&state);
-            Json::default()
+            with_volumes(&state, move |store| store.retire(&id, &volumes)).await.map(value)?
         }
         VolumeStep::Abandon { id, volumes } => {
             with_volumes(&state, move |store| store.abandon(&id, &volumes)).await.map(value)?
@@ -116,9 +113,7 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
             with_volumes(&state, move |store| store.save_checkpoint(&id, &volumes)).await.map(value)?
         }
         VolumeStep::EndCheckpoint { id, volumes, restores } => {
-            with_volumes(&state, move |store| store.end_checkpoint(&id, &volumes, restores)).await?;
-            expire_replaced_volumes(&state);
-            Json::default()
+            with_volumes(&state, move |store| store.end_checkpoint(&id, &volumes, restores)).await.map(value)?
         }
         VolumeStep::Stage { volume } => {
             let copy = volume_copies::consistent_copy(&state, &volume).await;
@@ -133,19 +128,33 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
             state.volume_work.forget(&volume);
             value(stored?)
         }
-        VolumeStep::Restore { volume, target, snapshot, may_replace } => {
-            let replaced = volume_copies::restore(&state, &volume, &target, &snapshot, may_replace).await;
+        VolumeStep::Restore { volume, target, snapshot, may_replace, generation } => {
+            let replaced = volume_copies::restore(&state, &volume, &target, &snapshot, may_replace, generation).await;
             state.volume_work.forget(&volume);
-            expire_replaced_volumes(&state);
             value(replaced?)
         }
         VolumeStep::Progress { volume } => value(state.volume_work.progress(&volume)),
         VolumeStep::HasRestic => value(hoist_backup::is_installed().await),
+        VolumeStep::MeasureData { sources } => {
+            with_volumes(&state, move |store| Ok(store.measure_claimed(&sources))).await.map(value)?
+        }
+        VolumeStep::ForgetData { source, even_if_present } => {
+            value(data::forget_here(&state, source, even_if_present).await)
+        }
+        VolumeStep::ReleaseAnonymous { services, deletes } => {
+            data::release_here(&state, services, deletes).await;
+            Json::default()
+        }
+        VolumeStep::SetAside { volume, new_name } => {
+            with_volumes(&state, move |store| store.set_aside(&volume, &new_name)).await.map(value)?
+        }
+        VolumeStep::ListDeleted => with_volumes(&state, |store| Ok(store.deleted())).await.map(value)?,
+        VolumeStep::Undelete { id, new_name } => value(deleted_volumes::undelete_here(&state, id, new_name).await?),
     })
 }
 
 async fn examine(state: &ApiState, volumes: Vec<String>) -> Result<VolumeFacts, ApiError> {
-    let mut facts = VolumeFacts::default();
+    let mut facts = VolumeFacts { claims: state.engine.volumes().claims_on(&volumes), ..VolumeFacts::default() };
     for name in volumes {
         for id in state.engine.volumes().running_users(&name) {
             let container = state.engine.inspect(&id).await?;
@@ -156,26 +165,13 @@ async fn examine(state: &ApiState, volumes: Vec<String>) -> Result<VolumeFacts, 
                 )));
             }
         }
+        state.engine.volumes().check_claimed_volume(&name)?;
         let volume = state.engine.volumes().inspect_stored(&name)?;
         facts.bytes += with_volumes(state, move |_| Ok(hoist_volume::measure(&volume.mountpoint)?)).await?.bytes;
+        facts.generations.insert(name.clone(), volume.generation);
         facts.labels.insert(name, volume.labels);
     }
     Ok(facts)
-}
-
-/// Removes the copies that moves and restores have replaced, each after a day.
-pub fn expire_replaced_volumes(state: &ApiState) {
-    let store = state.engine.volumes().clone();
-    let expire = async move {
-        loop {
-            let store = store.clone();
-            if !blocking(move || store.remove_old_replaced()).await {
-                break;
-            }
-            tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
-        }
-    };
-    state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(expire));
 }
 
 /// Returns what a blocking function writes, as a body that fails if the function does.

@@ -10,7 +10,7 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use hoist_engine::EventActor;
+use hoist_engine::{EventActor, NewVolume};
 use hoist_proto::spec::VolumeSpec;
 use hoist_volume::{COPY_FINGERPRINT_LABEL, CopyProgress};
 
@@ -65,7 +65,7 @@ pub async fn copy(
         return Err(ApiError::bad_request(format!("invalid Source {:?}: expected an absolute path", body.source)));
     }
     // Refuses a second volume of this name in the cluster.
-    state.engine.check_new_volume(&body.name).await?;
+    state.engine.check_new_volume(&body.name, NewVolume::Filled).await?;
     let progress = CancelOnDrop(Arc::default());
     let mut work = Box::pin(import(state, body, progress.0.clone()));
     let lines = async_stream::stream! {

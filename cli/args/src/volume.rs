@@ -14,6 +14,8 @@ pub enum VolumeCommand {
     Create(CreateArgs),
     /// Write a volume's files as a tar archive
     Export(ExportArgs),
+    /// Let services start empty, without data that is missing or lost
+    Forget(ForgetArgs),
     /// Create a volume from a tar archive
     Import(ImportArgs),
     /// Show details of volumes
@@ -28,6 +30,8 @@ pub enum VolumeCommand {
     /// Remove volumes
     #[command(visible_alias = "remove")]
     Rm(RmArgs),
+    /// Bring back a volume that `down --volumes` has deleted, or that a copy has replaced
+    Undelete(UndeleteArgs),
 }
 
 #[derive(Debug, Args)]
@@ -68,6 +72,9 @@ pub struct LsArgs {
     /// List the volumes of all nodes of the cluster, not only of this machine
     #[arg(long)]
     pub all_nodes: bool,
+    /// List the deleted volumes that can be brought back, on all nodes
+    #[arg(long, conflicts_with = "filters")]
+    pub deleted: bool,
     /// Filter by a condition, such as dangling=true, name=TEXT, label=KEY
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<String>,
@@ -125,4 +132,28 @@ pub struct ImportArgs {
 pub struct MoveArgs {
     pub volume: String,
     pub node: String,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  hoist volume forget shop_data\n  hoist volume forget --node w2 /srv/uploads")]
+pub struct ForgetArgs {
+    /// Only on this node, and even if the path or the anonymous volume is still there
+    #[arg(long)]
+    pub node: Option<String>,
+    /// A volume, or a path of the host, as `hoist compose data` shows it
+    #[arg(value_name = "SOURCE", required = true)]
+    pub sources: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  hoist volume undelete shop_data\n  hoist volume undelete shop_data --as yesterday"
+)]
+pub struct UndeleteArgs {
+    /// Give it this name instead of its own
+    #[arg(long = "as", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub new_name: Option<String>,
+    /// Its name, or its id in `hoist volume ls --deleted`
+    #[arg(value_name = "DELETED")]
+    pub name: String,
 }

@@ -266,6 +266,8 @@ async fn on_volume(cx: &Context, command: VolumeCommand) -> CommandResult {
     match command {
         C::Create(args) => volume::create::run(cx, args).await,
         C::Export(args) => volume::archive::export(cx, args).await,
+        C::Forget(args) => volume::forget::run(cx, args).await,
+        C::Undelete(args) => volume::deleted::undelete(cx, args).await,
         C::Import(args) => volume::archive::import(cx, args).await,
         C::Move(args) => volume::transfer::move_to_node(cx, args).await,
         C::Inspect(args) => volume::inspect::run(cx, args).await,

@@ -48,20 +48,8 @@ pub async fn read_files(project: &Project) -> BTreeMap<String, ClientFile> {
 /// Returns the paths in the project's directory that services mount, for `UpRequest::own_paths`. There are none if the
 /// directory is on a file system that machines share.
 pub fn own_paths(project: &Project) -> Vec<String> {
-    /// NFS, SMB, CIFS, Ceph, Lustre, GPFS, BeeGFS, 9P, and FUSE, which includes GlusterFS and SSHFS.
-    const SHARED_FILE_SYSTEMS: [i64; 9] = [
-        0x6969,
-        0xfe53_4d42,
-        0xff53_4d42,
-        0x00c3_6400,
-        0x0bd0_0bd0,
-        0x4750_4653,
-        0x1983_0326,
-        0x0102_1997,
-        0x6573_5546,
-    ];
     let directory = &project.working_dir;
-    let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED_FILE_SYSTEMS.contains(&found.f_type));
+    let is_shared = hoist_toolbox::shared_fs::is_on_shared_file_system(directory);
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
     binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()

@@ -438,6 +438,7 @@ mod tests {
             checkpoint_on_stop: false,
             replaces: None,
             rejected_on: Vec::new(),
+            is_on_trial: false,
         }
     }
 

@@ -21,7 +21,7 @@ use crate::{
         containers::{self, ContainerRow},
         edited_files::EditedFiles,
         image_updates::ImageUpdateStatus,
-        project_files, services,
+        project_data, project_files, services,
     },
     frame::{PageContent, PageResult, redirect_to, render},
     list_query::PageQuery,
@@ -46,6 +46,8 @@ struct ProjectPage {
     newer: Vec<String>,
     services: String,
     containers: String,
+    /// Empty if the project has none.
+    data: String,
 }
 
 #[derive(Template)]
@@ -97,7 +99,9 @@ pub async fn show(
         row.cells[containers::PROJECT_COLUMN] = TableCell::default();
         row
     };
+    let data = app.state.control().map(|control| control.project_data(&name)).unwrap_or_default();
     let body = render(&ProjectPage {
+        data: if data.is_empty() { String::new() } else { project_data::table(&name, &data, app.state.now()).plain() },
         newer: newer.into_iter().cloned().collect(),
         path: format!("/projects/{}", url_encode(&name)),
         origin: app.origin(&name),
@@ -191,6 +195,24 @@ pub(super) fn plan_table(plan: &Plan) -> DataTable {
     };
     let rows: Vec<TableRow> = steps.iter().map(row).collect();
     DataTable { noun: "change", columns: CHANGE_COLUMNS, rows, empty: "The project matches its compose files." }
+}
+
+/// `GET /projects/{name}/data`: with the sizes, which take too long for a page that keeps itself up to date.
+pub async fn data(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(name): Path<String>,
+) -> PageResult {
+    let control = app.state.control()?;
+    control.project(&name)?;
+    let mut all = control.project_data(&name);
+    hoist_api::measure_data(&app.state, &mut all).await;
+
+    let title = format!("{name}: data");
+    let about = "Everything that the project's services have written to. Backups take named volumes.";
+    let table = project_data::table(&name, &all, app.state.now()).plain();
+    let body = render(&FilteredListPage { title: &title, about, choices: Vec::new(), table });
+    app.page(&session, &PageContent { title, menu: "/projects", body, is_still: true, ..PageContent::default() })
 }
 
 /// `GET /projects/{name}/history`

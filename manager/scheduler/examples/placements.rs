@@ -80,6 +80,7 @@ fn task(service: &ServiceId, spread: bool) -> Task {
         checkpoint_on_stop: false,
         replaces: None,
         rejected_on: Vec::new(),
+        is_on_trial: false,
     }
 }
 

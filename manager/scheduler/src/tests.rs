@@ -60,6 +60,7 @@ fn task(service: &ServiceId) -> Task {
         checkpoint_on_stop: false,
         replaces: None,
         rejected_on: Vec::new(),
+        is_on_trial: false,
     }
 }
 

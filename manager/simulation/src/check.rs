@@ -9,8 +9,8 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, NetworkAddresses, Node, Queue, Secret,
-        Service, ServiceLifecycle, ServiceMode, Task, TaskState,
+        Attachment, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job, NetworkAddresses, Node, Queue,
+        Secret, Service, ServiceLifecycle, ServiceMode, Task, TaskState,
     },
 };
 use hoist_store::{Record, Tables};
@@ -256,6 +256,7 @@ fn lines(tables: &Tables) -> BTreeSet<String> {
         .chain(of::<Job>(tables))
         .chain(of::<Queue>(tables))
         .chain(of::<Attachment>(tables))
+        .chain(of::<ClusterClaim>(tables))
         .collect()
 }
 

@@ -11,13 +11,14 @@ use hoist_agent::{
     Machine,
     task::{self, ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
 };
-use hoist_proto::spec::{NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
+use hoist_proto::spec::{Claim, NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
 use hoist_proto::wire::Inventory;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
 
+use crate::claims::{self, SimulatedLedger};
 use crate::data;
 use crate::data::DATABASE_VOLUME;
 use crate::volume::SimulatedVolume;
@@ -35,6 +36,7 @@ const KILLED_EXIT_CODE: i32 = 137;
 pub(crate) struct SimulatedContainers {
     description: NodeDescription,
     inside: Mutex<SimulatedMachineState>,
+    claims_changed: Notify,
 }
 
 struct SimulatedMachineState {
@@ -42,6 +44,7 @@ struct SimulatedMachineState {
     made: BTreeMap<String, SimulatedContainer>,
     saved: Option<Vec<u8>>,
     volume: SimulatedVolume,
+    ledger: SimulatedLedger,
     /// The tasks whose containers have completed here.
     completed: Vec<Task>,
     /// The tasks whose running containers were stopped here.
@@ -79,11 +82,13 @@ impl SimulatedContainers {
         let chance = fastrand::Rng::with_seed(seed);
         Self {
             description,
+            claims_changed: Notify::new(),
             inside: Mutex::new(SimulatedMachineState {
                 chance,
                 made: BTreeMap::new(),
                 saved: None,
                 volume: SimulatedVolume::default(),
+                ledger: SimulatedLedger::new(),
                 completed: Vec::new(),
                 stopped: Vec::new(),
                 life: 0,
@@ -111,7 +116,22 @@ impl SimulatedContainers {
             .made
             .values()
             .any(|made| matches!(made.state, SimulatedContainerState::Runs(_)) && data::mounts_volume(&made.task));
-        work(&mut inside.volume, is_mounted)
+        let result = work(&mut inside.volume, is_mounted);
+
+        // A volume that has moved away takes its claim along.
+        let claims = inside.ledger.len();
+        if inside.volume.named.is_none() {
+            inside.ledger.retain(|_, claim| claim.data.iter().all(|data| data.source != DATABASE_VOLUME));
+        }
+        if inside.ledger.len() != claims {
+            self.claims_changed.notify_one();
+        }
+        result
+    }
+
+    /// Returns the claims of the services that have run here.
+    pub(crate) fn claims(&self) -> Vec<Claim> {
+        self.inside().ledger.values().cloned().collect()
     }
 
     /// Returns the tasks that have completed since the last call.
@@ -235,6 +255,10 @@ impl task::Containers for AgentIncarnation {
                 if !matches!(made.state, SimulatedContainerState::Runs(_)) {
                     made.state = SimulatedContainerState::Runs(Instant::now());
                 }
+                if let Some(claim) = claims::claim_of(&made.task) {
+                    inside.ledger.insert(claim.owner.clone(), claim);
+                    self.containers.claims_changed.notify_one();
+                }
                 Ok(())
             }
             None => Err(ContainerStartError::NotStarted {
@@ -243,6 +267,10 @@ impl task::Containers for AgentIncarnation {
                 lacks_devices: false,
             }),
         }
+    }
+
+    async fn intended_claim(&self, id: &str) -> Option<Claim> {
+        claims::claim_of(&self.containers.inside().made.get(id)?.task)
     }
 
     async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
@@ -313,6 +341,14 @@ impl Machine for AgentIncarnation {
 
     async fn wait_for_inventory(&self) {
         sleep(Duration::from_secs(5)).await;
+    }
+
+    fn claims(&self) -> Vec<Claim> {
+        self.containers.claims()
+    }
+
+    async fn wait_for_claims(&self) {
+        self.containers.claims_changed.notified().await;
     }
 
     async fn load(&self) -> io::Result<Option<Vec<u8>>> {

@@ -4,15 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_manager::control::{ControlApi, ControlError};
-use hoist_proto::spec::{Mount, Task};
+use hoist_proto::protocol::Protocol;
+use hoist_proto::spec::{Claim, Mount, MountKind, Task, VolumePolicy};
 
-use crate::{check::key_of, client::service, world::SimulatedCluster};
+use crate::{check::key_of, claims::SHARED_DIRECTORY, client::service, world::SimulatedCluster};
 
 /// A service with a volume on its node's disk.
 const DATABASE_SERVICE: &str = "database";
 pub(crate) const DATABASE_VOLUME: &str = "data";
 /// A service that is the only writer of a volume that all nodes can mount.
 const SINGLE_WRITER_SERVICE: &str = "writer";
+/// Services whose data only their claims know of.
+const DIRECTORY_SERVICE: &str = "directory";
+const ANONYMOUS_SERVICE: &str = "anonymous";
+const SHARED_DIRECTORY_SERVICE: &str = "shared-directory";
 /// The label with the number of a job's tasks.
 pub(crate) const TASK_COUNT_LABEL: &str = "simulation.tasks";
 
@@ -45,13 +50,46 @@ fn check_copies(world: &SimulatedCluster) -> Result<(), String> {
     if is_safe { Ok(()) } else { Err(format!("the volume had {writes} writes, and its copies are {volumes:?}")) }
 }
 
-/// Creates the two services.
+/// Checks that a service has never run without the directory or the anonymous volume to which it had written.
+fn check_homes(world: &SimulatedCluster) -> Result<(), String> {
+    for service in [DIRECTORY_SERVICE, ANONYMOUS_SERVICE] {
+        let has_run = |claims: Vec<Claim>| claims.iter().any(|claim| claim.owner.service_name == service);
+        let homes = world.agents.iter().filter(|agent| has_run(agent.containers.claims()));
+
+        let homes: Vec<usize> = homes.map(|agent| agent.number).collect();
+        if homes.len() > 1 {
+            return Err(format!("{service} has written on agents {homes:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// Creates a service for each kind of data.
 pub(crate) async fn create(control: &ControlApi) -> Result<(), ControlError> {
     let driver_options = [("type".to_owned(), "nfs".to_owned())].into();
     let shared = Mount { source: Some("shared".into()), driver_options, ..local_volume() };
     for (name, mount) in [(DATABASE_SERVICE, local_volume()), (SINGLE_WRITER_SERVICE, shared)] {
         let mut spec = service(name, 1, false);
         spec.task.container.mounts.push(mount);
+        control.create_service(spec).await?;
+    }
+
+    // Only claims protect the other kinds, and managers of the first version store none.
+    if control.store().view(|tables| tables.protocol() < Protocol::CLAIMS) {
+        return Ok(());
+    }
+
+    let directory = |path: &str| Mount { kind: MountKind::Bind, source: Some(path.into()), ..local_volume() };
+    for (name, mount) in [
+        (DIRECTORY_SERVICE, directory("/srv/data")),
+        (ANONYMOUS_SERVICE, Mount { source: None, ..local_volume() }),
+        (SHARED_DIRECTORY_SERVICE, directory(SHARED_DIRECTORY)),
+    ] {
+        let mut spec = service(name, 1, false);
+        spec.labels.insert(VolumePolicy::VOLUMES_LABEL.into(), "stay".into());
+        spec.task.container.mounts.push(mount);
+        // The network's few addresses are for the other services to compete for.
+        spec.task.container.networks.clear();
         control.create_service(spec).await?;
     }
     Ok(())
@@ -68,6 +106,7 @@ impl DataSafetyChecker {
     pub(crate) fn check(&mut self, world: &SimulatedCluster) -> Result<(), String> {
         let mut running: BTreeMap<(String, u32), usize> = BTreeMap::new();
         check_copies(world)?;
+        check_homes(world)?;
         for agent in &world.agents {
             for task in agent.running().into_iter().map(|made| made.task).filter(must_run_once) {
                 if let Some(other) = running.insert((key_of(&task), task.slot), agent.number) {
@@ -95,5 +134,6 @@ impl DataSafetyChecker {
 
 fn must_run_once(task: &Task) -> bool {
     task.spec.container.labels.contains_key(TASK_COUNT_LABEL)
-        || [DATABASE_SERVICE, SINGLE_WRITER_SERVICE].contains(&key_of(task).as_str())
+        || [DATABASE_SERVICE, SINGLE_WRITER_SERVICE, DIRECTORY_SERVICE, ANONYMOUS_SERVICE, SHARED_DIRECTORY_SERVICE]
+            .contains(&key_of(task).as_str())
 }

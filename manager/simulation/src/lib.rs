@@ -17,6 +17,7 @@
 
 mod agent;
 mod check;
+mod claims;
 mod client;
 mod clock;
 mod connection;

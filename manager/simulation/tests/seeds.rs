@@ -26,7 +26,7 @@ fn all_hold(setup: &SimulationSetup, seeds: RangeInclusive<u64>) -> SimulationCo
 
 #[test]
 fn invariants_hold_for_sample_seeds() {
-    let seen = all_hold(&short(), 4..=7);
+    let seen = all_hold(&short(), 1..=4);
     assert!(seen.faults > 0 && seen.forced > 0 && seen.jobs > 0 && seen.operations > 0, "{seen:?}");
 }
 

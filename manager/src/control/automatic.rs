@@ -78,11 +78,18 @@ impl ControlApi {
         let update = self.inner.store.update(|tx| {
             let is_due =
                 |there: &&Arc<Service>| there.spec.sleep_after.is_some() && there.spec.is_asleep() != is_asleep;
-            let Some(there) = tx.services().get(id).filter(is_due) else { return Ok(()) };
-            let in_file = there.spec.compose.as_ref().and_then(|origin| origin.replicas_in_file);
-            let awake = there.spec.autoscale.map(|policy| policy.min).or(in_file).unwrap_or(1).max(1);
-            let replicas = if is_asleep { 0 } else { awake };
-            Ok(tx.modify::<Service>(id, |service| service.spec.mode = ServiceMode::Replicated { replicas })?)
+            if tx.services().get(id).filter(is_due).is_none() {
+                return Ok(());
+            }
+
+            let change = |service: &mut Service| {
+                if is_asleep {
+                    service.spec.mode = ServiceMode::Replicated { replicas: 0 };
+                } else {
+                    service.spec.wake();
+                }
+            };
+            Ok(tx.modify::<Service>(id, change)?)
         });
         update.await
     }

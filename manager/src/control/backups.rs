@@ -1,15 +1,21 @@
 //! What the store knows about backups, and about where a volume is.
 
+use std::collections::BTreeSet;
+
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     protocol::Protocol,
-    spec::{BackupHistory, BackupPolicy, BackupTarget, ClusterVolume, Node},
+    spec::{
+        BackupHistory, BackupPolicy, BackupTarget, ClaimScope, ClusterVolume, DataKind, Node, NodeState, VolumeStep,
+    },
 };
+use hoist_store::Tables;
 use jiff::SignedDuration;
 
-use super::{ControlApi, ControlError, notifications::change_automation};
+use super::{ControlApi, ControlError, VolumeNodes, VolumeWorkError, notifications::change_automation};
 use crate::{
+    claims,
     placement::{inventory, moves, volumes::noted},
     protocol_version,
 };
@@ -42,7 +48,70 @@ fn status(volume: &ClusterVolume, history: BackupHistory, now: Timestamp) -> Opt
     Some(BackupStatus { volume: volume.spec.name.clone(), succeeded: history.succeeded, due, problem })
 }
 
+/// Returns the nodes that are away with the copy of a volume that a restore on this node replaces.
+fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId) -> Vec<NodeId> {
+    let is_down = |id: &&NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Down);
+    let down = inventory::holders(tables, name).next_back().filter(|holder| *holder != node).filter(is_down);
+
+    let claimed = claims::on_source(tables, name).into_iter().map(|record| &record.node);
+    let removed = claimed.filter(|id| tables.nodes().get(id).is_none());
+    down.into_iter().chain(removed).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
 impl ControlApi {
+    /// Names other data that the services of a volume have on a node, without which they would not start on another one.
+    pub fn other_data_of_users(&self, name: &str, node: &NodeId) -> Option<String> {
+        self.inner.store.view(|tables| {
+            let mut records = claims::on_source(tables, name).into_iter().filter(|record| record.node == *node);
+            records.find_map(|record| {
+                let service = &record.claim.owner.service_name;
+                let scope = ClaimScope::of_service(&tables.services().named(service)?.spec);
+
+                let mut kept = record.claim.data.iter().filter(|data| scope.covers(data));
+                let data = kept.find(|data| !data.is_shared && data.kind != DataKind::Volume)?;
+                Some(format!("service {service} also has its {data} there"))
+            })
+        })
+    }
+
+    /// Returns the replaced copies whose nodes are back.
+    pub fn replaced_copies(&self) -> Vec<(String, NodeId)> {
+        self.inner.store.view(|tables| {
+            let names = tables.volumes().iter().map(|volume| &volume.spec.name);
+            names
+                .flat_map(|name| inventory::replaced_copies(tables, name).map(|node| (name.clone(), node.clone())))
+                .collect()
+        })
+    }
+
+    /// Gives a replaced copy another name, so that nothing mounts it and nothing is lost. It can be repeated after an error.
+    pub async fn set_copy_aside(
+        &self,
+        name: &str,
+        node: &NodeId,
+        nodes: &impl VolumeNodes,
+    ) -> Result<(), VolumeWorkError> {
+        let volumes = [name.to_owned()];
+        let stop = self.inner.store.update(|tx| moves::stop_users(tx, node, &volumes).map_err(ControlError::from));
+        stop.await?;
+        self.wait_for_stopping_users(node, &volumes).await?;
+
+        let new_name = format!("{name}-replaced-{}", self.inner.store.clock().now().strftime("%Y%m%d-%H%M%S"));
+        nodes.step(node, VolumeStep::SetAside { volume: name.to_owned(), new_name: new_name.clone() }).await?;
+        tracing::info!(volume = name, %node, new_name, "set a replaced copy aside");
+
+        let update = self.inner.store.update(|tx| {
+            let Some(id) = tx.volumes().named(name).map(|volume| volume.id.clone()) else { return Ok(()) };
+            let forget = |volume: &mut ClusterVolume| {
+                volume.nodes.retain(|other| other != node);
+                volume.replaced_on.retain(|other| other != node);
+                volume.generations.remove(node);
+            };
+            tx.modify::<ClusterVolume>(&id, forget).map_err(ControlError::from)
+        });
+        Ok(update.await?)
+    }
+
     /// Returns the state of each volume that has a target and exists on a node.
     pub fn backup_statuses(&self) -> Vec<BackupStatus> {
         let now = self.inner.store.clock().now();
@@ -105,14 +174,36 @@ impl ControlApi {
         update.await
     }
 
+    /// Returns the generation with which a restored copy of a volume outdates all others.
+    pub fn next_generation(&self, name: &str) -> u64 {
+        let highest = self.inner.store.view(|tables| tables.volumes().named(name)?.generations.values().max().copied());
+        highest.unwrap_or_default() + 1
+    }
+
     /// Records that a node has a volume that was restored there, so that tasks go there at once.
     #[hoist_toolbox::boxed]
-    pub async fn note_restored_volume(&self, name: &str, node: &NodeId) -> Result<(), ControlError> {
-        let update = self.inner.store.update(|tx| match tx.volumes().named(name).cloned() {
-            Some(volume) if volume.nodes.contains(node) => Ok(()),
-            Some(volume) => Ok(tx.modify::<ClusterVolume>(&volume.id, |volume| volume.nodes.push(node.clone()))?),
-            None if tx.nodes().len() > 1 => Ok(tx.put(noted(name.to_owned(), None, node))?),
-            None => Ok(()),
+    pub async fn note_restored_volume(&self, name: &str, node: &NodeId, generation: u64) -> Result<(), ControlError> {
+        let update = self.inner.store.update(|tx| {
+            let replaced = replaced_by_restore(tx, name, node);
+            let mut volume = match tx.volumes().named(name) {
+                Some(volume) => (**volume).clone(),
+                None if tx.nodes().len() > 1 => noted(name.to_owned(), None, node),
+                None => return Ok(()),
+            };
+            if !volume.nodes.contains(node) {
+                volume.nodes.push(node.clone());
+            }
+            volume.generations.extend((generation > 0).then(|| (node.clone(), generation)));
+            volume.vanished_from = None;
+            volume.replaced_on.retain(|other| other != node && !replaced.contains(other));
+            volume.replaced_on.extend(replaced.iter().cloned());
+
+            tx.put(volume)?;
+            for other in &replaced {
+                moves::stop_users(tx, other, &[name.to_owned()])?;
+            }
+            claims::record::end_lost(tx, |_, data| data.source == name)?;
+            Ok(())
         });
         update.await
     }

@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
-    spec::{CheckpointPhase, DataCheckpoint, Mount, Service, Task, TaskState, VolumeStep, VolumeStepError},
+    spec::{
+        CheckpointPhase, ClaimScope, DataCheckpoint, DataKind, Mount, Service, Task, TaskState, VolumeStep,
+        VolumeStepError,
+    },
 };
 use hoist_store::{Tables, Tx};
 
 use super::{ControlApi, ControlError, VolumeNodes, VolumeWorkError, notifications::change_automation};
 use crate::{
+    claims,
     placement::{
         checkpoints::{self, CheckpointStep},
         inventory, moves,
@@ -52,6 +56,14 @@ fn begin(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
         }
         inventory::holders(tx, &name).for_each(|node| volumes.entry(node.clone()).or_default().push(name.clone()));
     }
+
+    let scope = ClaimScope::of_service(&service.spec);
+    for record in claims::of_service(tx, &service.spec.name) {
+        let anonymous =
+            record.claim.data.iter().filter(|data| data.kind == DataKind::AnonymousVolume && scope.covers(data));
+        anonymous.for_each(|data| volumes.entry(record.node.clone()).or_default().push(data.source.clone()));
+    }
+
     let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
     let checkpoint = DataCheckpoint {
         id: TaskId::random().to_string(),

@@ -11,6 +11,8 @@ mod checkpoints;
 mod cluster;
 mod counts;
 mod crons;
+mod data;
+mod data_notices;
 mod devices;
 mod error;
 mod file_versions;

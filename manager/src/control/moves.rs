@@ -25,17 +25,20 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
     if moves::move_of(tables, name).is_some() {
         return Err("its last move is not finished yet".into());
     }
-    let from =
-        inventory::holders(tables, name).next_back().and_then(|id| tables.nodes().get(id)).ok_or("no node has it")?;
+    let from = moves::location(tables, name).and_then(|id| tables.nodes().get(id)).ok_or("no node has it")?;
     if from.id == to.id {
         return Err("it is there already".into());
     }
+
+    let volumes = moves::group(tables, name, &from.id);
+    let has_anonymous = volumes.iter().any(|volume| tables.volumes().named(volume).is_none());
+    let needed = if has_anonymous { Protocol::CLAIMS } else { Protocol::MOVES_AND_BACKUPS };
     for node in [from, to] {
-        if node.status.state != NodeState::Ready || node.description.protocol < Protocol::MOVES_AND_BACKUPS {
+        if node.status.state != NodeState::Ready || node.description.protocol < needed {
             return Err(format!("node {} is not ready, or has an older version of Hoist", node.display_name()));
         }
     }
-    let volumes = moves::group(tables, name, &from.id);
+
     for volume in &volumes {
         if moves::move_of(tables, volume).is_some() {
             return Err(format!("a move of volume {volume} is not finished yet"));
@@ -56,6 +59,12 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
             if is_bound || to.spec.availability != Availability::Active || !fits(&TaskRequirements::of(&task), to) {
                 return Err(format!("service {} mounts it, and cannot follow it to that node", spec.name));
             }
+
+            let mut users = tables.tasks_of(&service.id).filter(|task| task.node.as_ref() == Some(&from.id));
+            let anchor = users.find_map(|task| moves::immovable_part(tables, task));
+            if let Some(anchor) = anchor.or_else(|| moves::immovable_part(tables, &task)) {
+                return Err(format!("service {} mounts it, and also {anchor}, which cannot be moved", spec.name));
+            }
         }
     }
     Ok(VolumeMove {
@@ -72,6 +81,14 @@ fn set_node(tx: &mut Tx<'_>, moving: &VolumeMove, node: &NodeId) -> Result<(), C
 }
 
 impl ControlApi {
+    /// Completes the short name under which an anonymous volume is shown.
+    pub fn full_volume_name(&self, name: &str) -> String {
+        self.inner.store.view(|tables| {
+            let anonymous = moves::anonymous_data(tables, name).filter(|_| tables.volumes().named(name).is_none());
+            anonymous.map_or(name, |(_, data)| &data.source).to_owned()
+        })
+    }
+
     /// Records that a volume is to move to a node, with those that share its tasks. Returns the id of the move.
     #[hoist_toolbox::boxed]
     pub async fn request_move(&self, name: &str, node: &str) -> Result<String, ControlError> {
@@ -103,14 +120,14 @@ impl ControlApi {
                     .get(node)
                     .filter(|node| is_drained(node))
                     .map(|_| moves::group(tables, name, node))?;
-                let is_due =
-                    |name: &String| moves::leaves_on_drain(tables, name) && moves::move_of(tables, name).is_none();
+                let first = group.iter().find(|name| tables.volumes().named(name).is_some());
+                let is_due = moves::group_leaves_on_drain(tables, &group)
+                    && group.iter().all(|name| moves::move_of(tables, name).is_none());
                 let takers = tables
                     .nodes()
                     .iter()
                     .filter(|node| node.spec.availability == Availability::Active && plan(tables, name, node).is_ok());
-                (group.first() == Some(name) && group.iter().all(is_due))
-                    .then(|| (name.clone(), takers.map(|node| (**node).clone()).collect()))
+                (first == Some(name) && is_due).then(|| (name.clone(), takers.map(|node| (**node).clone()).collect()))
             };
             tables.volumes().iter().filter_map(|volume| leaving(volume)).collect()
         })

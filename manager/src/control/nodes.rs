@@ -10,8 +10,9 @@ use hoist_store::{RecordIndex, Tables, WatchWakeup};
 
 use super::{ControlApi, ControlError};
 use crate::{
+    claims,
     networks::mesh,
-    placement::why_bound,
+    placement::{inventory, why_bound},
     protocol_version,
     tasks::{displayed, may_be_running, orphan_tasks},
 };
@@ -141,7 +142,12 @@ impl ControlApi {
                 for attachment in by_hand.collect::<Vec<_>>() {
                     tx.remove::<Attachment>(&attachment)?;
                 }
+                claims::record::note_node_removal(tx, id)?;
                 tx.remove::<Node>(id)?;
+                let its_volumes = tx.volumes().iter().filter(|volume| volume.nodes.contains(id));
+                for name in its_volumes.map(|volume| volume.spec.name.clone()).collect::<Vec<_>>() {
+                    inventory::adopt_replacements(tx, &name)?;
+                }
                 Ok(())
             })
             .await

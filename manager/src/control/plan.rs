@@ -22,8 +22,8 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use super::ControlError;
-use crate::routes;
+use super::{ControlError, data_notices};
+use crate::{placement, routes};
 
 pub(crate) use revision::plan as plan_rollback;
 
@@ -140,7 +140,7 @@ pub(crate) fn plan(
     service::plan(&mut planner, &networks, &volumes, &files)?;
     orphans(&mut planner);
     files::unused(&mut planner);
-    planner.planned.writes.check_routes(tables)?;
+    planner.planned.check(tables)?;
     Ok(planner.planned)
 }
 
@@ -204,12 +204,21 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
     names
 }
 
-impl PlanWrites {
-    fn check_routes(&self, tables: &Tables) -> Result<(), ControlError> {
-        let specs: Vec<_> = self.services.iter().map(|service| &service.spec).collect();
-        routes::check(tables, &specs, &self.secrets).map_err(ControlError::Conflict)
-    }
+impl PreparedPlan {
+    /// Refuses what cannot be carried out, and warns of what is carried out differently than the file asks.
+    fn check(&mut self, tables: &Tables) -> Result<(), ControlError> {
+        let specs: Vec<_> = self.writes.services.iter().map(|service| &service.spec).collect();
+        routes::check(tables, &specs, &self.writes.secrets).map_err(ControlError::Conflict)?;
 
+        for service in &self.writes.services {
+            placement::check_change(tables, service).map_err(ControlError::Precondition)?;
+            self.plan.warnings.extend(data_notices::of_change(tables, service));
+        }
+        Ok(())
+    }
+}
+
+impl PlanWrites {
     /// Applies all of the plan's writes.
     pub(crate) fn write(self, tx: &mut Tx<'_>) -> Result<(), StoreError> {
         for network in &self.remove_networks {

@@ -20,7 +20,7 @@ use super::{ControlApi, ControlError, devices, limits};
 use crate::{
     hash::spec_hash,
     networks::mesh,
-    placement::{AffinityResolver, rebalance},
+    placement::{self, AffinityResolver, rebalance},
     routes,
     tasks::displayed,
 };
@@ -154,6 +154,7 @@ impl ControlApi {
                     ServiceChange::Back => rollback::rolled_back(tx, &there, image)?,
                 };
                 mesh::check(tx, id, &changed.spec).map_err(ControlError::Refused)?;
+                placement::check_change(tx, &changed).map_err(ControlError::Precondition)?;
                 put(tx, changed)
             })
             .await

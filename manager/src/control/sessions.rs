@@ -69,6 +69,12 @@ impl ControlApi {
     pub async fn start_session(&self, caller: &QueueCaller, name: &str) -> Result<Session, ControlError> {
         let start = |tx: &mut Tx<'_>| {
             let job = find(tx, caller, name)?;
+            if let Some(files) = sessions::unreachable_empty_files(tx, &job) {
+                jobs::remove_service(tx, &files.service)?;
+                tx.modify::<Job>(&job.id, |job| job.status.files = None)?;
+            }
+
+            let job = find(tx, caller, name)?;
             if job.status.state.is_final() {
                 if let Some(why) = sessions::why_files_are_lost(tx, &job) {
                     return Err(ControlError::Precondition(format!("session {name} cannot start: {why}")));

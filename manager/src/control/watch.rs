@@ -30,7 +30,7 @@ use crate::ProgressEvent;
 
 pub(crate) use label::label;
 use order::StartOrder;
-pub(crate) use outcome::{OperationProgress, all_gone, all_stopped, all_up, is_stuck, out_of_reach};
+pub(crate) use outcome::{OperationProgress, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach};
 
 /// Each check reads all services of a request. The delay before the next check is this multiple of the check's
 /// duration, so that watching a large project costs little compared with starting it.

@@ -189,6 +189,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         checkpoint_on_stop: false,
         replaces: None,
         rejected_on: Vec::new(),
+        is_on_trial: false,
     })
 }
 
@@ -208,6 +209,7 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
         | AnyRecord::Revision(_)
         | AnyRecord::Automation(_)
         | AnyRecord::Certificate(_)
+        | AnyRecord::Claim(_)
         | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }
@@ -282,7 +284,8 @@ fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
 /// never changes.
 fn mark(task: &Task) -> TaskFingerprint {
     let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
-    TaskFingerprint::from(task.checkpoint_on_stop) << 22
+    TaskFingerprint::from(task.is_on_trial) << 23
+        | TaskFingerprint::from(task.checkpoint_on_stop) << 22
         | TaskFingerprint::from(task.signal.is_some()) << 21
         | (task.desired as TaskFingerprint) << 17
         | TaskFingerprint::from(task.spec.remove_volumes) << 16

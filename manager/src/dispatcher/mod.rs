@@ -27,6 +27,7 @@ use std::{
 use futures_util::{Stream, StreamExt};
 use hoist_proto::{
     id::{NodeId, SessionId},
+    protocol::Protocol,
     spec::ProjectEvent,
     wire::{
         AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, ConfirmAssignmentsRequest,
@@ -34,9 +35,9 @@ use hoist_proto::{
         FindImageResponse, FindNetworkRequest, FindNetworkResponse, FindVolumeRequest, FindVolumeResponse,
         HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest,
         ListInUseResponse, ProgressReport, ProgressSummary, ReportBlobsRequest, ReportBlobsResponse,
-        ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest, ReportProxyResponse, RoutesMessage,
-        SessionMessage, SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
-        WaitForWithdrawalResponse, WatchRoutesRequest,
+        ReportClaimsRequest, ReportClaimsResponse, ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest,
+        ReportProxyResponse, RoutesMessage, SessionMessage, SessionRequest, UpdateTaskStatusRequest,
+        UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse, WatchRoutesRequest,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -47,8 +48,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    ProgressBroadcaster, ProgressEvent, caller, device_use::DeviceUsageTracker, leader::Leadership,
-    placement::inventory, routes::RouteHub, tasks::node_name,
+    ProgressBroadcaster, ProgressEvent, caller, claims,
+    device_use::DeviceUsageTracker,
+    leader::Leadership,
+    placement::inventory::{self, InventoryOccasion},
+    routes::RouteHub,
+    tasks::node_name,
 };
 use registration::NodeRegistration;
 use session::AgentSession;
@@ -400,17 +405,33 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let found =
             request.into_inner().inventory.ok_or_else(|| Status::invalid_argument("the inventory is missing"))?;
-        self.inner.store.update(|tx| registration::write_inventory(tx, &node, found)).await.map_err(unavailable)?;
+        let write =
+            self.inner.store.update(|tx| registration::write_inventory(tx, &node, found, InventoryOccasion::Change));
+        write.await.map_err(unavailable)?;
         Ok(Response::new(ReportInventoryResponse {}))
+    }
+
+    async fn report_claims(&self, request: Request<ReportClaimsRequest>) -> GrpcResult<ReportClaimsResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        if self.inner.store.view(|tables| tables.protocol() < Protocol::CLAIMS) {
+            return Err(Status::unimplemented("a manager runs an older version, which cannot store claims"));
+        }
+
+        let report = json::from_slice(&request.get_ref().report);
+        let report = report.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let write = self.inner.store.update(|tx| claims::record::write_report(tx, &node, report));
+        let removed_services = write.await.map_err(unavailable)?.iter().map(ToString::to_string).collect();
+        Ok(Response::new(ReportClaimsResponse { removed_services }))
     }
 
     async fn find_volume(&self, request: Request<FindVolumeRequest>) -> GrpcResult<FindVolumeResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
-        let nodes = self.inner.store.view(|tables| {
-            let others = inventory::holders(tables, &request.get_ref().name).filter(|other| **other != node);
-            others.map(|other| node_name(tables, other)).collect()
-        });
-        Ok(Response::new(FindVolumeResponse { nodes }))
+        let name = &request.get_ref().name;
+        Ok(Response::new(self.inner.store.view(|tables| {
+            let others = inventory::holders(tables, name).filter(|other| **other != node);
+            let lost_with = claims::lost_volume(tables, name).map(|lost| lost.node_name).unwrap_or_default();
+            FindVolumeResponse { nodes: others.map(|other| node_name(tables, other)).collect(), lost_with }
+        })))
     }
 
     async fn list_in_use(&self, request: Request<ListInUseRequest>) -> GrpcResult<ListInUseResponse> {

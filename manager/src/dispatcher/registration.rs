@@ -12,7 +12,10 @@ use hoist_store::{StoreError, Tx};
 use hoist_toolbox::json;
 use tonic::{Status, metadata::MetadataValue};
 
-use crate::{peers, placement::inventory};
+use crate::{
+    claims, peers,
+    placement::inventory::{self, InventoryOccasion},
+};
 
 /// A node's request for a session.
 pub(crate) struct NodeRegistration {
@@ -49,18 +52,25 @@ impl NodeRegistration {
             if tx.nodes().get(former).is_some() {
                 let now = tx.now();
                 tx.modify::<Node>(former, |former| set_down(former, now, "the machine has rejoined as another node"))?;
-                inventory::inherit(tx, node, former, &found.volumes)?;
             }
+            inventory::inherit(tx, node, former, &found.volumes)?;
+            claims::record::inherit(tx, node, former)?;
         }
-        write_inventory(tx, node, found)
+        write_inventory(tx, node, found, InventoryOccasion::Registration)
     }
 }
 
-pub(super) fn write_inventory(tx: &mut Tx<'_>, node: &NodeId, found: Inventory) -> Result<(), StoreError> {
+pub(super) fn write_inventory(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    found: Inventory,
+    occasion: InventoryOccasion,
+) -> Result<(), StoreError> {
     if tx.nodes().get(node).is_some_and(|node| node.description.routes != found.routes) {
         tx.modify::<Node>(node, |node| node.description.routes = found.routes)?;
     }
-    inventory::record(tx, node, &found.volumes)?;
+    inventory::record(tx, node, &found.volumes, occasion)?;
+    inventory::record_generations(tx, node, &json::from_slice(&found.volume_generations).unwrap_or_default())?;
     inventory::record_settings(tx, node, &json::from_slice(&found.volume_settings).unwrap_or_default())
 }
 

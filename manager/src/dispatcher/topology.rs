@@ -366,6 +366,7 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
     // task can serve them.
     let is_offered =
         task.desired <= TaskState::Running && !((is_down || node.status.late) && is_served_elsewhere(tables, task));
+    let takes_requests = is_offered && !(mesh && task.is_on_trial);
     let mut names = Vec::new();
     if runs && !mesh {
         names.push(task.name.clone());
@@ -381,8 +382,8 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
         names,
         service: behind.map(|service| service.id.clone()),
         via: node.mesh_address.filter(|_| mesh),
-        serving: status.is_serving() && is_offered,
-        starting: status.is_awaiting_healthcheck() && is_offered,
+        serving: status.is_serving() && takes_requests,
+        starting: status.is_awaiting_healthcheck() && takes_requests,
         lost: is_down && !is_offered,
     })
 }

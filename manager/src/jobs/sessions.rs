@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     protocol::Protocol,
-    spec::{Job, JobRequest, JobSpec, MountKind, NodeState, QueueCaller},
+    spec::{Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, SessionFiles},
     unit::{format_bytes_binary, parse_bytes},
 };
 use hoist_store::Tables;
@@ -110,6 +110,13 @@ pub(crate) fn why_files_are_lost(tables: &Tables, job: &Job) -> Option<String> {
         return None;
     };
     Some(format!("the {what} with its files was removed; to start afresh, remove the session and create it again"))
+}
+
+/// Returns the files of a session that does not run, if there are none to wait for: they are empty, and their node is away.
+pub(crate) fn unreachable_empty_files<'a>(tables: &Tables, job: &'a Job) -> Option<&'a SessionFiles> {
+    let is_stopped = job.status.state.is_final() || job.status.state == JobState::Pending;
+    let files = job.status.files.as_deref().filter(|files| is_stopped && files.is_measured && files.bytes == 0)?;
+    tables.nodes().get(&files.node).is_none_or(|node| node.status.state == NodeState::Down).then_some(files)
 }
 
 /// Returns why a session's files cannot be read now.

@@ -29,8 +29,11 @@ use super::{
     machines::{DeviceDemandSet, NodeDeviceTable},
     replicas, sessions, site,
 };
-use crate::placement::inventory::{DataNodes, data_nodes};
 use crate::tasks::{node_name, unreachable_hint};
+use crate::{
+    claims,
+    placement::inventory::{DataNodes, data_nodes},
+};
 
 /// Returns the partition of all nodes, which is used if no partitions are configured.
 fn default_partition() -> PartitionSpec {
@@ -425,6 +428,10 @@ fn bound_nodes(tables: &Tables, job: &Job) -> (Option<DataNodes>, Option<String>
 }
 
 fn describe_data(tables: &Tables, data: &DataNodes) -> String {
+    if let Some(lost) = data.volumes.iter().find_map(|name| claims::lost_volume(tables, name)) {
+        return format!("its {lost}");
+    }
+
     let nodes: Vec<String> = data.nodes.iter().map(|node| node_name(tables, node)).collect();
     let place = if nodes.is_empty() { "different nodes".to_owned() } else { format!("node {}", nodes.join(", ")) };
     format!("the data of volume {} is on {place}", data.volumes.join(", "))

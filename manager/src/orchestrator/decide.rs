@@ -5,7 +5,7 @@ use std::time::Duration;
 use hoist_proto::{
     clock::Timestamp,
     id::TaskId,
-    spec::{Availability, Constraint, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
+    spec::{Availability, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::Tables;
@@ -164,7 +164,5 @@ pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Opti
     if placement::is_separated_from_companion(tables, task) {
         return Some("the container with which it shares namespaces or mounts is on another node");
     }
-    let meets = |text: &String| text.parse::<Constraint>().is_ok_and(|constraint| constraint.met_by(node));
-    let placement = &service.spec.task.placement;
-    (!placement.constraints.iter().all(meets)).then_some("its node no longer meets the constraints")
+    (!service.spec.task.placement.is_met_by(node)).then_some("its node no longer meets the constraints")
 }

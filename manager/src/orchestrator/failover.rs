@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     placement,
-    tasks::{PredecessorState, is_exclusive, is_lost, may_be_running, predecessor, update_config},
+    tasks::{PredecessorState, is_exclusive, is_lost, may_be_running, predecessor, update_config, why_stops_first},
 };
 
 /// Stops lost tasks that were replaced, and withdraws successors that are no longer needed. Returns whether it did the
@@ -41,6 +41,7 @@ pub(super) fn starts_first(context: &ReconcileContext<'_>, service: &Service, ta
     update_config(service).order == UpdateOrder::StartFirst
         && task.status.state == TaskState::Running
         && !is_exclusive(context.tables, task)
+        && why_stops_first(context.tables, service, task).is_none()
         // A replica in the queue has one allocation.
         && task.spec.queue.is_none()
 }

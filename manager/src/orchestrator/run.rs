@@ -11,15 +11,15 @@ use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId, VolumeId},
     label::PROJECT,
     spec::{
-        ClusterNetwork, ClusterVolume, FileContent, Node, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec,
-        TaskState, UpdateConfig, UpdateOrder, UpdateState,
+        ClusterClaim, ClusterNetwork, ClusterVolume, FileContent, Node, Service, ServiceLifecycle, ServiceMode, Task,
+        TaskSpec, TaskState, UpdateConfig, UpdateOrder, UpdateState,
     },
 };
 use hoist_store::{Commit, RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use super::{ReconcileStep, decide, decide::displaced};
-use crate::{marks::REPLACED_LABEL, sweep::SweepTimer, tasks::is_lost};
+use crate::{claims, marks::REPLACED_LABEL, sweep::SweepTimer, tasks::is_lost};
 
 /// Maximum number of steps in one transaction: all steps of a large change would not fit into one entry of the log.
 pub(super) const MAX_STEPS_PER_TRANSACTION: usize = 2000;
@@ -108,6 +108,8 @@ impl DirtyServices {
                 }
             } else if event.of::<ClusterNetwork>().is_some() || event.of::<ClusterVolume>().is_some() {
                 self.unused = true;
+            } else if let Some((before, _)) = event.of::<ClusterClaim>() {
+                self.unused |= before.is_some();
             }
         }
     }
@@ -315,7 +317,12 @@ pub(crate) async fn pass_over_all(store: &Store) -> Result<Option<Timestamp>, St
 pub(crate) fn unused(tables: &Tables) -> Vec<ReconcileStep> {
     let mut steps = Vec::new();
     let networks: Vec<_> = tables.networks().iter().filter(|network| network.removing || network.external).collect();
-    let is_gone = |volume: &ClusterVolume| volume.nodes.iter().all(|node| tables.nodes().get(node).is_none());
+    let is_gone = |volume: &ClusterVolume| {
+        let is_missed = volume.vanished_from.is_some() || !claims::on_source(tables, &volume.spec.name).is_empty();
+        !is_missed
+            && volume.replaced_on.is_empty()
+            && volume.nodes.iter().all(|node| tables.nodes().get(node).is_none())
+    };
     // The record of a noted volume only shows where it is: keep it as long as one of these nodes exists.
     let may_go = |volume: &&Arc<ClusterVolume>| match volume.noted {
         true => is_gone(volume),
@@ -334,8 +341,13 @@ pub(crate) fn unused(tables: &Tables) -> Vec<ReconcileStep> {
                 });
             }
         }
-        for volume in volumes {
-            let in_use = held.volumes.contains(&volume.id);
+        // Tasks refer to the volumes of their slots through the template, which has the same key.
+        let in_use: Vec<_> = volumes.iter().filter(|volume| held.volumes.contains(&volume.id)).collect();
+        let keys_in_use: BTreeSet<_> =
+            in_use.iter().filter_map(|volume| volume.project.as_ref().zip(volume.key.as_ref())).collect();
+        for volume in &volumes {
+            let key = volume.project.as_ref().zip(volume.key.as_ref());
+            let in_use = held.volumes.contains(&volume.id) || key.is_some_and(|key| keys_in_use.contains(&key));
             let named = || tables.services().iter().any(|service| service.spec.task.volumes.contains(&volume.id));
             if !in_use && (volume.removing || !named()) {
                 steps.push(ReconcileStep::RemoveVolume { volume: volume.id.clone(), name: volume.spec.name.clone() });

@@ -40,9 +40,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     let config = update_config(service);
     for slot in &slots {
         if !slot.wanted {
-            for task in slot.tasks.iter().filter(|task| task.desired != TaskState::Remove) {
-                context.decision.set_desired_state(task, TaskState::Remove, "the service was scaled down");
-            }
+            vacate(context, service, slot);
             continue;
         }
         if slot.is_on_lost_node(tables) {
@@ -89,7 +87,21 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     for (slot, task) in outdated.iter().take(room as usize) {
         replace(context, service, slot, task);
     }
-    note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored);
+
+    // A sleeping service is woken for its update, so that the new release is watched like any other.
+    note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored || service.spec.is_asleep());
+}
+
+/// Empties a slot that is not wanted. A sleeping service keeps its containers, with their logs.
+fn vacate(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) {
+    let (desired, cause) = if service.spec.is_asleep() {
+        (TaskState::Shutdown, "the service is asleep")
+    } else {
+        (TaskState::Remove, "the service was scaled down")
+    };
+    for task in slot.tasks.iter().filter(|task| task.desired < desired) {
+        context.decision.set_desired_state(task, desired, cause);
+    }
 }
 
 pub(super) fn is_paused(service: &Service) -> bool {

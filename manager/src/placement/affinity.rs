@@ -1,18 +1,28 @@
 //! Decides where a task belongs: beside the container whose namespaces or mounts it shares, and where its own container
-//! or its volumes are.
+//! or its data is.
 
 use std::collections::HashMap;
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{NamespaceMode, NetworkMode, NodeState, Service, Task, TaskState},
+    spec::{
+        ClaimScope, ContainerSpec, NamespaceMode, NetworkMode, NodeState, Service, ServiceLifecycle, ServiceMode, Task,
+        TaskState,
+    },
 };
 use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
-use super::volumes::{self, CoMountedVolumes, SlotNodeHistory, VolumeAffinity};
-use super::{checkpoints, moves};
-use crate::tasks::{container_name, is_lost, node_name};
+use super::{
+    checkpoints,
+    data::{self, DataAffinity},
+    inventory, moves,
+    volumes::{self, CoMountedVolumes, SlotNodeHistory},
+};
+use crate::{
+    claims,
+    tasks::{container_name, is_lost, is_surplus, may_be_running, new_task, node_name},
+};
 
 /// The nodes on which a task must or should run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,8 +35,8 @@ pub(crate) enum NodeAffinity {
     Waits(String),
     /// The task prefers these nodes if it fits there, the most likely first, because they have something that it uses.
     Rather(Vec<NodeId>),
-    /// The task must run on one of these nodes, because its volume is there.
-    Data { nodes: Vec<NodeId>, volume: String },
+    /// The task must run on one of these nodes, because this data is there.
+    Data { nodes: Vec<NodeId>, data: String },
     /// The task cannot be placed on any node, for this reason.
     Nowhere(String),
 }
@@ -43,9 +53,9 @@ impl NodeAffinity {
                 name(node)
             )),
             Self::Waits(why) | Self::Nowhere(why) => Some(format!("it {why}")),
-            Self::Data { nodes, volume } => {
+            Self::Data { nodes, data } => {
                 let names: Vec<String> = nodes.iter().map(name).collect();
-                Some(format!("the task must run on the node of volume {volume}: {}", names.join(", ")))
+                Some(format!("the task must run on the node of {data}: {}", names.join(", ")))
             }
             Self::Rather(nodes) if nodes.is_empty() => None,
             Self::Rather(nodes) => {
@@ -82,14 +92,23 @@ impl AffinityResolver {
 
     /// Returns where a task that waits for a node belongs.
     pub(crate) fn find(&mut self, tables: &Tables, task: &Task) -> NodeAffinity {
-        if let Some(volume) = volumes::names_of(tables, task).find(|name| moves::is_held(tables, name)) {
+        if let Some(volume) = volumes::all_names_of(tables, task).find(|name| moves::is_held(tables, name)) {
             return NodeAffinity::Waits(format!("waiting until its volume {volume} has been copied"));
+        }
+        let has_only_replaced_copy = |name: &String| {
+            inventory::replaced_copies(tables, name).next().is_some()
+                && inventory::holders(tables, name).next().is_none()
+        };
+        if let Some(volume) = volumes::names_of(tables, task).find(has_only_replaced_copy) {
+            return NodeAffinity::Waits(format!(
+                "waiting until a replaced copy of its volume {volume} has been set aside"
+            ));
         }
         if let Some(why) = checkpoints::why_held(tables, &task.service) {
             return NodeAffinity::Waits(why.into());
         }
         let mut with = None;
-        for (container, service) in companions(tables, task) {
+        for (container, service) in companions_of(tables, task) {
             let Some(node) = whereabouts(tables, service, task) else {
                 return NodeAffinity::Waits(format!(
                     "waiting for container {container}, whose namespaces or mounts it shares"
@@ -97,38 +116,100 @@ impl AffinityResolver {
             };
             with.get_or_insert((node, container));
         }
-        if let Some((node, container)) = with {
-            return NodeAffinity::With { node: node.clone(), container: container.to_owned() };
+
+        let data = match task.node {
+            Some(_) => NodeAffinity::Anywhere,
+            None => self.find_data(tables, task, claims::scope(tables, task)),
+        };
+        let Some((node, container)) = with else { return data };
+        match data {
+            NodeAffinity::Data { nodes, data } if !nodes.contains(node) => NodeAffinity::Nowhere(format!(
+                "must run beside container {container} on node {}, but its {data} is not there",
+                node_name(tables, node)
+            )),
+            NodeAffinity::Waits(_) | NodeAffinity::Nowhere(_) => data,
+            _ => NodeAffinity::With { node: node.clone(), container: container.to_owned() },
         }
-        if task.node.is_some() || task.project.is_none() && !volumes::mounts_any(tables, task) {
+    }
+
+    /// Returns where a task belongs for the sake of its data, and that of the containers that have to run beside it.
+    fn find_data(&mut self, tables: &Tables, task: &Task, scope: ClaimScope) -> NodeAffinity {
+        if task.project.is_none() && !data::may_have_data(tables, task) {
             return NodeAffinity::Anywhere;
         }
-        let slots =
-            self.slots.entry(task.service.clone()).or_insert_with(|| SlotNodeHistory::of(tables, &task.service));
-        let near = match volumes::find(tables, task, slots, &mut self.companions) {
-            VolumeAffinity::On { nodes, volume } => return NodeAffinity::Data { nodes, volume },
-            VolumeAffinity::AfterStop(node) => {
+
+        let mut found = self.own_data(tables, task, scope);
+        for follower in followers(tables, task) {
+            found = match self.own_data(tables, &follower, claims::scope(tables, &follower)) {
+                DataAffinity::Rather(_) => found,
+                // The follower does the waiting itself.
+                DataAffinity::AfterStop(node) => {
+                    found.and(DataAffinity::On { nodes: vec![node], data: "companion's data".to_owned() })
+                }
+                theirs => found.and(theirs),
+            };
+        }
+
+        match found {
+            DataAffinity::On { nodes, data } => NodeAffinity::Data { nodes, data },
+            DataAffinity::AfterStop(node) => {
                 let node = node_name(tables, &node);
-                return NodeAffinity::Waits(format!("waiting until its last container has stopped on node {node}"));
+                NodeAffinity::Waits(format!("waiting until its last container has stopped on node {node}"))
             }
-            VolumeAffinity::Apart(volumes) => {
-                let [one, other] = volumes.map(|(volume, node)| format!("{volume} on {}", node_name(tables, &node)));
-                return NodeAffinity::Nowhere(format!("waiting for its volumes to be on one node: {one}, {other}"));
+            DataAffinity::Apart(parts) => {
+                let [one, other] = parts.map(|(data, node)| format!("{data} on {}", node_name(tables, &node)));
+                NodeAffinity::Nowhere(format!("waiting for its data to be on one node: {one}, {other}"))
             }
-            VolumeAffinity::Anywhere => Vec::new(),
-            VolumeAffinity::Rather(nodes) => nodes,
-        };
-        NodeAffinity::Rather(
-            near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect(),
-        )
+            DataAffinity::Lost(lost) => NodeAffinity::Nowhere(format!("cannot start, because its {lost}")),
+            DataAffinity::Rather(near) => {
+                let last = self.slots.get(&task.service).and_then(|slots| slots.left.get(&task.slot));
+                NodeAffinity::Rather(near.iter().chain(last).chain(&task.spec.files_on).cloned().collect())
+            }
+        }
     }
+
+    fn own_data(&mut self, tables: &Tables, task: &Task, scope: ClaimScope) -> DataAffinity {
+        let slots = self.slots.entry(task.service.clone());
+        let slots = slots.or_insert_with(|| SlotNodeHistory::of(tables, &task.service));
+        data::find(tables, task, scope, slots, &mut self.companions)
+    }
+}
+
+/// Refuses a change that would stop a task and leave its successor without a node, because of where its data is.
+pub(crate) fn check_change(tables: &Tables, changed: &Service) -> Result<(), String> {
+    let spec = &changed.spec;
+    let is_placed = spec.lifecycle != ServiceLifecycle::Removed && matches!(spec.mode, ServiceMode::Replicated { .. });
+    if !is_placed || tables.nodes().len() < 2 {
+        return Ok(());
+    }
+
+    let is_running = |task: &Task| task.desired <= TaskState::Running && may_be_running(tables, task);
+    let is_replaced = |task: &Task| task.spec_hash != changed.spec_hash || task.spec.placement != spec.task.placement;
+    let mut resolver = AffinityResolver::default();
+    for task in tables.tasks_of(&changed.id) {
+        let has_data = data::tie(tables, task).is_some();
+        if !has_data || !is_running(task) || is_lost(tables, task) || !is_replaced(task) || is_surplus(changed, task) {
+            continue;
+        }
+
+        let successor = new_task(changed, task.slot, None, task.id.clone());
+        let why = match resolver.find_data(tables, &successor, ClaimScope::of_service(spec)) {
+            NodeAffinity::Data { nodes, data } if !data::suits_any(tables, &successor, &nodes) => {
+                let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
+                let ways = data::ways_to_leave(&data, names.first().map_or("NODE", String::as_str));
+                format!("its {data} is on node {}, where it could not start ({ways})", names.join(", "))
+            }
+            NodeAffinity::Nowhere(why) => format!("its next task would not start: {why}"),
+            _ => continue,
+        };
+        return Err(format!("service {} is left as it is, because {why}", spec.name));
+    }
+    Ok(())
 }
 
 /// Whether the task is bound to certain nodes, so that the scheduler is not free to choose.
 pub(crate) fn is_bound_to_nodes(tables: &Tables, task: &Task) -> bool {
-    companions(tables, task).next().is_some()
-        || volumes::is_pinned_to_data(tables, task)
-        || task.spec.files_on.is_some()
+    companions_of(tables, task).next().is_some() || data::tie(tables, task).is_some() || task.spec.files_on.is_some()
 }
 
 /// Returns why the task cannot move to another node, or `None` if it can.
@@ -137,10 +218,8 @@ pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
         let failure = tables.automation().and_then(|automation| automation.failed_moves.get(&volume));
         return failure.map(|failure| format!("its volume {volume} could not be moved: {}", failure.why));
     }
-    if let Some(volume) =
-        volumes::names_of(tables, task).next().filter(|_| task.slot != 0 && volumes::is_pinned_to_data(tables, task))
-    {
-        return Some(format!("its volume {volume} is on this node"));
+    if let Some(data) = data::tie(tables, task).filter(|_| task.slot != 0) {
+        return Some(format!("its {data} is on this node"));
     }
     if task.spec.files_on.is_some() && task.spec.files_on == task.node {
         return Some("it mounts files of this node".to_owned());
@@ -155,15 +234,44 @@ pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
 
 /// Whether a container with which the task shares something is now on another node.
 pub(crate) fn is_separated_from_companion(tables: &Tables, task: &Task) -> bool {
-    companions(tables, task).any(|(_, service)| {
+    companions_of(tables, task).any(|(_, service)| {
         whereabouts(tables, service, task).is_some_and(|node| task.node.as_ref().is_some_and(|own| own != node))
     })
 }
 
-/// Returns the containers that the task's container links or shares namespaces or mounts with, each with the project's
+/// Returns a task for each service whose container has to run beside this task's, directly or through another one.
+fn followers(tables: &Tables, task: &Task) -> Vec<Task> {
+    let mut followers: Vec<Task> = Vec::new();
+    let Some(project) = task.project.as_deref().filter(|_| task.slot == 1) else { return followers };
+
+    let mut leaders = vec![(task.service.clone(), task.service_name.to_string())];
+    while let Some((leader, name)) = leaders.pop() {
+        for service in tables.dependents_of(&name) {
+            let is_new = service.id != task.service && followers.iter().all(|known| known.service != service.id);
+            let is_wanted = service.spec.lifecycle != ServiceLifecycle::Removed
+                && matches!(service.spec.mode, ServiceMode::Replicated { .. });
+            let mut shared = companions(tables, Some(project), &service.spec.task.container);
+
+            if is_new && is_wanted && shared.any(|(_, companion)| companion.id == leader) {
+                followers.push(new_task(service, 1, None, task.id.clone()));
+                leaders.push((service.id.clone(), service.spec.name.clone()));
+            }
+        }
+    }
+    followers
+}
+
+pub(super) fn companions_of<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = (&'a str, &'a Service)> {
+    companions(tables, task.project.as_deref(), &task.spec.container)
+}
+
+/// Returns the containers that a container links or shares namespaces or mounts with, each with the project's
 /// service that creates it. A container that no service creates was made by hand, and the engine looks for it.
-fn companions<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = (&'a str, &'a Service)> {
-    let container = &task.spec.container;
+fn companions<'a>(
+    tables: &'a Tables,
+    project: Option<&'a str>,
+    container: &'a ContainerSpec,
+) -> impl Iterator<Item = (&'a str, &'a Service)> {
     let namespaces = &container.namespaces;
     let shared = [&namespaces.pid, &namespaces.ipc, &namespaces.uts].into_iter().filter_map(|mode| match mode {
         NamespaceMode::Container(name) => Some(name.as_str()),
@@ -175,9 +283,8 @@ fn companions<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = (&
     };
     let named = container.volumes_from.iter().chain(&container.links);
     let named = named.map(|text| text.split(':').next().unwrap_or(text));
-    shared.chain(network).chain(named).filter_map(|name| {
-        let project = task.project.as_ref()?;
-        let mut services = tables.services().by(RecordIndex::Project, project);
+    shared.chain(network).chain(named).filter_map(move |name| {
+        let mut services = tables.services().by(RecordIndex::Project, project?);
         let service = services.find(|service| container_name(service, 1) == name)?;
         Some((name, &**service))
     })

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    id::ServiceId,
-    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, TaskStatus, UpdateState},
+    id::{ServiceId, TaskId},
+    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, Task, TaskStatus, UpdateState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
@@ -56,6 +56,21 @@ pub(crate) fn why_held(tables: &Tables, id: &ServiceId) -> Option<&'static str> 
     }
 }
 
+/// Returns whether what a task writes may yet be undone.
+pub(crate) fn is_on_trial(tables: &Tables, task: &Task) -> bool {
+    of(tables, &task.service).is_some_and(|checkpoint| {
+        checkpoint.phase == CheckpointPhase::Saved
+            && *checkpoint.spec_hash == *task.spec_hash
+            && !checkpoint.volumes.is_empty()
+    })
+}
+
+/// Opens the ports of a service's tasks.
+fn end_trial(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
+    let on_trial: Vec<TaskId> = tx.tasks_of(id).filter(|task| task.is_on_trial).map(|task| task.id.clone()).collect();
+    on_trial.iter().try_for_each(|task| tx.modify::<Task>(task, |task| task.is_on_trial = false))
+}
+
 /// Returns whether a volume has a copy that may yet be restored.
 pub(crate) fn covers(tables: &Tables, name: &str) -> bool {
     let checkpoints = tables.automation().into_iter().flat_map(|automation| automation.checkpoints.values());
@@ -97,6 +112,7 @@ pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
                     .checkpoints
                     .insert(id.clone(), DataCheckpoint { phase: CheckpointPhase::Obsolete, ..checkpoint.clone() });
             })?;
+            end_trial(tx, id)?;
         }
     }
     Ok(())

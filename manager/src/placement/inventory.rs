@@ -1,13 +1,17 @@
 //! Tracks which nodes have which volumes, and which volumes and images the cluster needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::NodeId,
     label,
+    protocol::Protocol,
     spec::{
-        Automation, ClusterVolume, ContainerSpec, JobSpec, Mount, ResourcesInUse, Service, ServiceLifecycle, TaskState,
-        VolumePolicy,
+        Automation, ClaimHolders, ClaimScope, ClusterVolume, ContainerSpec, JobSpec, Mount, Node, NodeState,
+        ResourcesInUse, Service, ServiceLifecycle, Task, TaskState, VolumePolicy,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -16,14 +20,31 @@ use super::{
     moves,
     volumes::{is_directory, names_of, noted},
 };
-use crate::{networks::is_cluster, revisions, tasks::orphan_tasks};
+use crate::{claims, networks::is_cluster, revisions, tasks::orphan_tasks};
+
+/// When a node has listed its volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InventoryOccasion {
+    /// The records may be older than what has happened on the node, as after a snapshot was restored.
+    Registration,
+    Change,
+}
 
 /// Records that a node has exactly these named volumes.
-pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
+pub(crate) fn record(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    volumes: &[String],
+    occasion: InventoryOccasion,
+) -> Result<(), StoreError> {
     let present: BTreeSet<&str> = volumes.iter().map(String::as_str).collect();
+    let is_registration = occasion == InventoryOccasion::Registration;
+
     // The scheduler records a volume before the node has created it.
-    let tasks = tx.tasks_on(node).filter(|task| !task.status.state.is_final());
-    let expected: BTreeSet<String> = tasks.flat_map(|task| names_of(tx, task)).collect();
+    let is_early = |task: &Task| !is_registration || task.status.state < TaskState::Ready;
+    let (early, prepared): (Vec<_>, Vec<_>) = tx.active_tasks_on(node).partition(|task| is_early(task));
+    let expected: BTreeSet<String> = early.iter().flat_map(|task| names_of(tx, task)).collect();
+    let mounted: BTreeSet<String> = prepared.iter().flat_map(|task| names_of(tx, task)).collect();
     let is_gone = |volume: &ClusterVolume| {
         let name = &volume.spec.name;
         volume.nodes.contains(node)
@@ -32,10 +53,24 @@ pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Resu
             && !name.contains("{{")
             && moves::move_of(tx, name).is_none()
     };
-    let gone: Vec<_> = tx.volumes().iter().filter(|volume| is_gone(volume)).map(|volume| volume.id.clone()).collect();
-    for id in gone {
-        tx.modify::<ClusterVolume>(&id, |volume| volume.nodes.retain(|other| other != node))?;
+    let had_data = |name: &str| {
+        let mut claims = claims::on_source(tx, name).into_iter().filter(|record| record.node == *node);
+        mounted.contains(name) || claims.any(|record| tx.services().get(&record.claim.service).is_some())
+    };
+
+    let mut changed = Vec::new();
+    for volume in tx.volumes().iter().filter(|volume| is_gone(volume)) {
+        let mut volume = (**volume).clone();
+        volume.nodes.retain(|other| other != node);
+        volume.generations.remove(node);
+        if is_registration && volume.nodes.is_empty() && tx.nodes().len() > 1 && had_data(&volume.spec.name) {
+            tracing::warn!(volume = volume.spec.name, %node, "a node lacks a volume that had data there");
+            volume.vanished_from = Some(node.clone());
+        }
+        changed.push(volume);
     }
+    changed.into_iter().try_for_each(|volume| tx.put(volume))?;
+
     // During a move, both nodes may have the volume or lack it, and the move decides where it is.
     let present: Vec<&str> = present.into_iter().filter(|name| moves::move_of(tx, name).is_none()).collect();
     for name in present {
@@ -43,9 +78,50 @@ pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Resu
             None => tx.put(noted(name.to_owned(), None, node))?,
             // Insert the node at the front, so that the copy that tasks used last remains the current one.
             Some(volume) if !volume.nodes.contains(node) && is_directory(&volume) => {
-                tx.modify::<ClusterVolume>(&volume.id, |volume| volume.nodes.insert(0, node.clone()))?;
+                tx.modify::<ClusterVolume>(&volume.id, |volume| {
+                    volume.nodes.insert(0, node.clone());
+                    volume.vanished_from = None;
+                })?;
+                adopt_replacements(tx, name)?;
             }
             Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether another node has a volume of this name to which no service has written, so that it was created by hand.
+pub(crate) fn is_replaceable(tables: &Tables, name: &str, node: &NodeId) -> bool {
+    let is_unclaimed =
+        |other: &NodeId| tables.claims().by(RecordIndex::Source, name).all(|record| record.node != *other);
+    holders(tables, name).any(|other| other != node && is_unclaimed(other))
+}
+
+/// Lets such a volume take the place of the one of a removed node.
+pub(crate) fn adopt_replacements(tx: &mut Tx<'_>, name: &str) -> Result<(), StoreError> {
+    let claimed = claims::on_source(tx, name).into_iter().map(|record| record.node.clone());
+    let removed: BTreeSet<NodeId> = claimed.filter(|node| tx.nodes().get(node).is_none()).collect();
+    if !removed.iter().any(|node| is_replaceable(tx, name, node)) {
+        return Ok(());
+    }
+
+    tracing::info!(volume = name, "a volume that was created by hand replaces that of a removed node");
+    if let Some(id) = tx.volumes().named(name).map(|volume| volume.id.clone()) {
+        tx.modify::<ClusterVolume>(&id, |volume| volume.replaced_on.extend(removed))?;
+    }
+    claims::record::end_lost(tx, |_, data| data.source == name).map(drop)
+}
+
+/// Records how often a node's volumes have been moved or restored.
+pub(crate) fn record_generations(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    generations: &BTreeMap<String, u64>,
+) -> Result<(), StoreError> {
+    for (name, generation) in generations {
+        let is_news = |volume: &&Arc<ClusterVolume>| volume.generations.get(node) != Some(generation);
+        if let Some(id) = tx.volumes().named(name).filter(is_news).map(|volume| volume.id.clone()) {
+            tx.modify::<ClusterVolume>(&id, |volume| _ = volume.generations.insert(node.clone(), *generation))?;
         }
     }
     Ok(())
@@ -58,7 +134,8 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
     for id in inherited.map(|volume| volume.id.clone()).collect::<Vec<_>>() {
         tx.modify::<ClusterVolume>(&id, |volume| {
             volume.nodes.retain(|other| other != node);
-            volume.nodes.iter_mut().filter(|other| *other == former).for_each(|other| *other = node.clone());
+            let mentions = volume.nodes.iter_mut().chain(&mut volume.replaced_on);
+            mentions.filter(|other| *other == former).for_each(|other| *other = node.clone());
         })?;
     }
     // It may have a sealed or a saved copy, which only the rest of a move or an update releases.
@@ -79,16 +156,29 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
     orphan_tasks(tx, former, "its machine has rejoined as another node", |_, _| true)
 }
 
-/// Returns the nodes that have a named volume, the one that tasks used last at the end.
+/// Returns the nodes that have a named volume, the one with the current copy at the end.
 pub(crate) fn holders<'a>(tables: &'a Tables, name: &str) -> impl DoubleEndedIterator<Item = &'a NodeId> + use<'a> {
     let record = tables.volumes().named(name).filter(|volume| is_directory(volume) && !volume.removing);
-    record.into_iter().flat_map(|volume| &volume.nodes).filter(|node| tables.nodes().get(node).is_some())
+    let nodes = record.into_iter().flat_map(|volume| &volume.nodes);
+
+    let is_replaced = |node: &NodeId| record.is_some_and(|volume| volume.replaced_on.contains(node));
+    let mut nodes: Vec<&NodeId> =
+        nodes.filter(|node| tables.nodes().get(node).is_some() && !is_replaced(node)).collect();
+    nodes.sort_by_key(|node| !claims::is_outdated(tables, name, node));
+    nodes.into_iter()
+}
+
+/// Returns the nodes that are back with a replaced copy of a volume, and can set it aside.
+pub(crate) fn replaced_copies<'a>(tables: &'a Tables, name: &str) -> impl Iterator<Item = &'a NodeId> + use<'a> {
+    let nodes = tables.volumes().named(name).into_iter().flat_map(|volume| &volume.replaced_on);
+    let is_able = |node: &Node| node.status.state == NodeState::Ready && node.description.protocol >= Protocol::CLAIMS;
+    nodes.filter(move |id| tables.nodes().get(id).is_some_and(|node| is_able(node)))
 }
 
 /// The nodes on which a job finds the data of its named volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct DataNodes {
-    /// The nodes that have all of the volumes; empty if the volumes are on different nodes.
+    /// The nodes that have all of the volumes; empty if the volumes are on different nodes, or one is lost.
     pub(crate) nodes: BTreeSet<NodeId>,
     pub(crate) volumes: Vec<String>,
 }
@@ -101,8 +191,9 @@ pub(crate) fn data_nodes(tables: &Tables, job: &JobSpec) -> Option<DataNodes> {
     }
     let mut found: Option<DataNodes> = None;
     for name in job.container.mounts.iter().filter_map(Mount::local_volume) {
-        let nodes = current_holders(tables, name);
-        if !nodes.is_empty() {
+        let is_lost = claims::lost_volume(tables, name).is_some();
+        let nodes = if is_lost { BTreeSet::new() } else { current_holders(tables, name) };
+        if is_lost || !nodes.is_empty() {
             let found = found.get_or_insert_with(|| DataNodes { nodes: nodes.clone(), volumes: Vec::new() });
             found.nodes.retain(|node| nodes.contains(node));
             found.nodes.retain(|_| !moves::is_held(tables, name));
@@ -166,7 +257,19 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
             in_use.volumes.extend(names_of(tables, task).map(|name| (name, format!("service {}", service.spec.name))));
             in_use.images.insert(task.spec.image_key().to_owned());
         }
+
+        let scope = ClaimScope::of_service(&service.spec);
+        let claimed = claims::of_service(tables, &service.spec.name).flat_map(|record| &record.claim.data);
+        for data in claimed.filter(|data| data.kind.is_volume() && scope.covers(data)) {
+            in_use.volumes.entry(data.source.clone()).or_insert_with(|| format!("service {}", service.spec.name));
+        }
     }
+
+    let holders = tables.services().iter().filter(|service| {
+        service.spec.lifecycle != ServiceLifecycle::Removed && !service.spec.labels.contains_key(label::JOB)
+    });
+    let scopes = holders.map(|service| (service.id.clone(), ClaimScope::of_service(&service.spec)));
+    in_use.claim_holders = ClaimHolders::Services(scopes.collect());
     in_use
 }
 
@@ -176,7 +279,7 @@ fn needs_resources(tables: &Tables, service: &Service) -> bool {
     let is_active = || is_updating(service) || tables.tasks_of(&service.id).any(|task| !task.status.state.is_final());
     service.spec.lifecycle != ServiceLifecycle::Removed
         && !service.spec.labels.contains_key(label::JOB)
-        && (is_cluster(tables) || is_active())
+        && (is_cluster(tables) || is_active() || service.spec.is_asleep())
 }
 
 fn is_updating(service: &Service) -> bool {

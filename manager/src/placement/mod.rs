@@ -1,7 +1,7 @@
 //! Decides which nodes a task belongs to, before the scheduler looks at their resources.
 //!
 //! - `affinity` keeps a task beside the container whose namespaces or mounts it shares, and near its last container.
-//! - `volumes` keeps it with the data of its named volumes.
+//! - `data` keeps it with all that its slot has written; `volumes` is the part about named volumes, which tasks share.
 //! - `inventory` knows which nodes have which volumes, and which volumes and images are needed.
 //! - `moves` knows which volumes are being moved, and which leave a node that is drained.
 //! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
@@ -10,12 +10,15 @@
 
 mod affinity;
 pub(crate) mod checkpoints;
+pub(crate) mod data;
 pub(crate) mod inventory;
 pub(crate) mod moves;
 mod overlap;
 mod rebalance;
 pub(crate) mod volumes;
 
-pub(crate) use affinity::{AffinityResolver, NodeAffinity, is_bound_to_nodes, is_separated_from_companion, why_bound};
+pub(crate) use affinity::{
+    AffinityResolver, NodeAffinity, check_change, is_bound_to_nodes, is_separated_from_companion, why_bound,
+};
 pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;

@@ -6,11 +6,18 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     label,
     protocol::Protocol,
-    spec::{Mount, Service, ServiceLifecycle, Task, TaskState, VolumeMove},
+    spec::{
+        ClaimScope, ClaimStanding, DataKind, Mount, Service, ServiceLifecycle, Task, TaskState, VolumeMove, WrittenData,
+    },
 };
-use hoist_store::{StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use super::volumes::names_of;
+use super::{
+    affinity::companions_of,
+    inventory,
+    volumes::{all_names_of, names_of},
+};
+use crate::claims;
 
 /// Returns the move that a volume is part of.
 pub(crate) fn move_of<'a>(tables: &'a Tables, name: &str) -> Option<&'a VolumeMove> {
@@ -28,7 +35,7 @@ pub(crate) fn users<'a>(tables: &'a Tables, name: &'a str) -> impl Iterator<Item
     let services = tables.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
     services.map(|service| &**service).filter(move |service| {
         service.spec.task.container.mounts.iter().any(|mount| Mount::local_volume(mount) == Some(name))
-            || tables.tasks_of(&service.id).any(|task| names_of(tables, task).any(|own| own == name))
+            || tables.tasks_of(&service.id).any(|task| all_names_of(tables, task).any(|own| own == name))
     })
 }
 
@@ -39,7 +46,7 @@ pub(crate) fn tasks_with<'a>(
     volumes: &'a [String],
 ) -> impl Iterator<Item = &'a Task> {
     let is_placed = |task: &&Task| task.status.state >= TaskState::Assigned && !task.status.state.is_final();
-    let mounts = |task: &&Task| names_of(tables, task).any(|name| volumes.contains(&name));
+    let mounts = |task: &&Task| all_names_of(tables, task).any(|name| volumes.contains(&name));
     tables.tasks_on(node).map(|task| &**task).filter(is_placed).filter(mounts)
 }
 
@@ -51,18 +58,66 @@ pub(crate) fn stop_users(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> 
     users.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown))
 }
 
-/// Returns a volume with all that tasks on its node mount together with it, directly or through others.
+/// Returns the node that has a named volume, or an anonymous one that a service has claimed.
+pub(crate) fn location<'a>(tables: &'a Tables, name: &str) -> Option<&'a NodeId> {
+    let claimed = || anonymous_data(tables, name).map(|(node, _)| node);
+    inventory::holders(tables, name).next_back().or_else(claimed)
+}
+
+/// Returns the anonymous volume of a service that has this name, or this short name, with its node.
+pub(crate) fn anonymous_data<'a>(tables: &'a Tables, name: &str) -> Option<(&'a NodeId, &'a WrittenData)> {
+    let mut records = tables.claims().iter().filter(|record| record.standing == ClaimStanding::Current);
+    records.find_map(|record| {
+        let data = record.claim.data.iter().find(|data| data.kind == DataKind::AnonymousVolume && data.is_named(name));
+        Some((&record.node, data?))
+    })
+}
+
+/// Returns a volume with all that services on its node mount together with it, directly or through others.
 pub(crate) fn group(tables: &Tables, name: &str, node: &NodeId) -> BTreeSet<String> {
-    let mounted: Vec<BTreeSet<String>> = tables.tasks_on(node).map(|task| names_of(tables, task).collect()).collect();
+    // A task that has ended may name a volume that no longer exists.
+    let is_there = |name: &String| tables.volumes().named(name).is_some_and(|volume| volume.nodes.contains(node));
+    let of_tasks = tables.tasks_on(node).map(|task| names_of(tables, task).filter(is_there).collect());
+
+    let records = tables.claims().by(RecordIndex::Node, node.as_str());
+    let of_claims = records.filter(|record| record.standing == ClaimStanding::Current).map(|record| {
+        let service = tables.services().named(&record.claim.owner.service_name);
+        let scope = service.map(|service| ClaimScope::of_service(&service.spec));
+        let is_kept = |data: &&WrittenData| match data.kind {
+            DataKind::AnonymousVolume => scope == Some(ClaimScope::Everything),
+            _ => is_there(&data.source),
+        };
+        record.claim.data.iter().filter(is_kept).map(|data| data.source.clone()).collect()
+    });
+    let mounted: Vec<BTreeSet<String>> = of_tasks.chain(of_claims).collect();
+
     let mut group = BTreeSet::from([name.to_owned()]);
     while let Some(more) = mounted.iter().find(|names| !names.is_disjoint(&group) && !names.is_subset(&group)) {
         group.extend(more.iter().cloned());
     }
-    // A task that has ended may name a volume that no longer exists.
-    group.retain(|other| {
-        other == name || tables.volumes().named(other).is_some_and(|volume| volume.nodes.contains(node))
-    });
     group
+}
+
+/// Returns whether a group of volumes leaves a node that is drained. Anonymous ones go with those that have a name.
+pub(crate) fn group_leaves_on_drain(tables: &Tables, group: &BTreeSet<String>) -> bool {
+    let mut named = group.iter().filter(|name| tables.volumes().named(name).is_some());
+    named.all(|name| leaves_on_drain(tables, name))
+}
+
+/// Returns what keeps a task on its node even if its volumes move away.
+pub(crate) fn immovable_part(tables: &Tables, task: &Task) -> Option<String> {
+    let mut kept = claims::kept_data(tables, task).into_iter();
+    let path = kept.find(|data| !data.is_shared && !data.kind.is_volume());
+    if let Some(data) = path {
+        return Some(format!("writes to {data}"));
+    }
+
+    let moves_too = |service: &Service| {
+        let mut theirs = claims::of_service(tables, &service.spec.name).flat_map(|record| &record.claim.data);
+        theirs.any(|data| all_names_of(tables, task).any(|name| name == data.source))
+    };
+    let staying = companions_of(tables, task).find(|(_, service)| !moves_too(service));
+    staying.map(|(container, _)| format!("runs beside container {container}"))
 }
 
 pub(crate) fn leaves_on_drain(tables: &Tables, name: &str) -> bool {
@@ -74,5 +129,6 @@ pub(crate) fn leaves_on_drain(tables: &Tables, name: &str) -> bool {
 /// Returns the volume whose move takes a task off its node when that is drained. The task runs until then.
 pub(crate) fn moved_with(tables: &Tables, task: &Task) -> Option<String> {
     let (name, node) = (names_of(tables, task).next().filter(|_| task.slot != 0)?, task.node.as_ref()?);
-    group(tables, &name, node).iter().all(|name| leaves_on_drain(tables, name)).then_some(name)
+    let leaves = leaves_on_drain(tables, &name) && group_leaves_on_drain(tables, &group(tables, &name, node));
+    (leaves && immovable_part(tables, task).is_none()).then_some(name)
 }

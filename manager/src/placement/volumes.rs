@@ -2,36 +2,25 @@
 //! one has to run there, and waits when it cannot.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
 use hoist_proto::{
     id::{NodeId, ServiceId, VolumeId},
     spec::{
-        ClusterVolume, Mount, NodeState, PublishMode, RecordMeta, ServiceMode, Task, TaskState, VolumePolicy,
-        VolumeSpec,
+        ClaimScope, ClusterClaim, ClusterVolume, DataKind, Mount, PublishMode, RecordMeta, ServiceMode, Task,
+        TaskState, VolumeSpec,
     },
     text::Text,
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use crate::tasks::{is_lost, is_moved, node_argument, node_name};
-
-/// The nodes on which a task can have its data.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum VolumeAffinity {
-    /// The task mounts no named volume, so it may run on any node.
-    Anywhere,
-    /// The task may run on any node, but prefers these: nothing is stored yet, or the data may be left behind.
-    Rather(Vec<NodeId>),
-    /// The task must run on one of these nodes.
-    On { nodes: Vec<NodeId>, volume: String },
-    /// The task cannot run on any node, because its volumes are on different nodes.
-    Apart([(String, NodeId); 2]),
-    /// The task must run on this node, after the slot's last container has stopped there.
-    AfterStop(NodeId),
-}
+use super::data::DataAffinity;
+use crate::{
+    claims::{self, LostData, fill_in},
+    tasks::{is_lost, is_moved},
+};
 
 /// Where the tasks of one service run or ran, by slot.
 #[derive(Debug, Clone, Default)]
@@ -155,29 +144,9 @@ pub(crate) fn names_of<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<
     stored(tables, task).map(|volume| volume.name)
 }
 
-/// Fills in the placeholders that are the same for all tasks of a slot, and returns whether the slot's number is among
-/// them. `None` when each task has a volume of its own.
-fn fill_in(source: &str, task: &Task) -> Option<(String, bool)> {
-    let (mut name, mut own) = (String::new(), false);
-    let mut rest = source;
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (inside, after) = after.split_once("}}")?;
-        name.push_str(before);
-        match inside.trim_matches('-').trim() {
-            ".Task.ID" | ".Task.Name" => return None,
-            ".Task.Slot" => {
-                own = true;
-                name.push_str(&task.slot.to_string());
-            }
-            ".Service.Name" => name.push_str(&task.service_name),
-            ".Service.ID" => name.push_str(task.service.as_str()),
-            // This placeholder depends on the node, which has not been chosen yet.
-            other => name.push_str(&format!("{{{{{other}}}}}")),
-        }
-        rest = after;
-    }
-    name.push_str(rest);
-    Some((name, own))
+/// Like [`names_of`], with the anonymous volumes that the task stays with.
+pub(crate) fn all_names_of<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = String> {
+    names_of(tables, task).chain(claims::anonymous_volumes(tables, task))
 }
 
 /// Whether each of the service's tasks should have its own volumes, on a separate node.
@@ -190,84 +159,144 @@ fn is_spread(task: &Task) -> bool {
         || ports.any(|port| port.mode == PublishMode::Host && port.host_port.is_some())
 }
 
-fn policy(tables: &Tables, task: &Task) -> VolumePolicy {
-    let service = tables.services().get(&task.service);
-    service.and_then(|service| VolumePolicy::of_labels(&service.spec.labels).ok()).unwrap_or_default()
-}
-
 /// Whether the task mounts named volumes that are directories of nodes.
 pub(crate) fn mounts_any(tables: &Tables, task: &Task) -> bool {
     stored(tables, task).next().is_some()
 }
 
-/// Whether the task has to stay with data that is on certain nodes only.
-pub(crate) fn is_pinned_to_data(tables: &Tables, task: &Task) -> bool {
-    mounts_any(tables, task) && policy(tables, task) == VolumePolicy::Stay
+/// Looks for the nodes that have the named volumes of a pending task.
+pub(super) struct VolumeSearch<'a> {
+    tables: &'a Tables,
+    task: &'a Task,
+    slots: &'a SlotNodeHistory,
+    volumes: Vec<NodeLocalVolume<'a>>,
+    /// The claim of the task's slot, if it is on one of these volumes.
+    claim: Option<&'a Arc<ClusterClaim>>,
 }
 
-/// Returns the nodes that have the data of a pending task.
-pub(crate) fn find(
-    tables: &Tables,
-    task: &Task,
-    slots: &SlotNodeHistory,
-    companions: &mut CoMountedVolumes,
-) -> VolumeAffinity {
-    let volumes: Vec<NodeLocalVolume<'_>> = stored(tables, task).collect();
-    let Some(first) = volumes.first() else { return VolumeAffinity::Anywhere };
-    let own = slots.newest.get(&task.slot);
-    let nodes_of = |volume: &NodeLocalVolume<'_>| -> Vec<NodeId> {
-        let external = volume.record.is_some_and(|record| record.external && !record.noted);
-        // The volume was created by hand, and not on the node where it was last looked for.
-        let refused = slots.rejected.get(&task.slot).filter(|_| external);
-        let nodes = volume.record.iter().flat_map(|record| &record.nodes);
-        nodes.filter(|node| tables.nodes().get(node).is_some() && refused != Some(node)).cloned().collect()
-    };
-    if policy(tables, task) == VolumePolicy::Anywhere {
-        let nodes = volumes.iter().flat_map(|volume| nodes_of(volume).into_iter().rev());
-        return VolumeAffinity::Rather(own.cloned().into_iter().chain(nodes).collect());
+impl<'a> VolumeSearch<'a> {
+    pub(super) fn new(tables: &'a Tables, task: &'a Task, slots: &'a SlotNodeHistory) -> Self {
+        let volumes: Vec<NodeLocalVolume<'_>> = stored(tables, task).collect();
+        let is_mounted = |source: &str| volumes.iter().any(|volume| volume.name == source);
+        let claim = claims::of_task(tables, task);
+        let claim = claim.filter(|record| record.claim.all_data().any(|data| is_mounted(&data.source)));
+        Self { tables, task, slots, volumes, claim }
     }
-    if let Some(node) = slots.stopping.get(&task.slot) {
-        return VolumeAffinity::AfterStop(node.clone());
-    }
-    if is_spread(task) {
-        // The slot's last node may have joined again under another id, or may have lost the volume.
-        let holders = nodes_of(first);
-        if let Some(own) = own.filter(|own| holders.is_empty() || holders.contains(own)) {
-            return VolumeAffinity::On { nodes: vec![own.clone()], volume: first.name.clone() };
+
+    pub(super) fn find(&self, scope: ClaimScope, companions: &mut CoMountedVolumes) -> DataAffinity {
+        let Some(first) = self.volumes.first() else { return DataAffinity::Rather(Vec::new()) };
+        if scope == ClaimScope::Nothing {
+            let holders = self.volumes.iter().flat_map(|volume| self.holders(volume).into_iter().rev());
+            return DataAffinity::Rather(self.own_node().cloned().into_iter().chain(holders).collect());
         }
-        let taken: HashSet<&NodeId> =
-            slots.newest.iter().filter(|(slot, _)| **slot != task.slot).map(|(_, node)| node).collect();
-        for volume in &volumes {
-            let mut nodes = nodes_of(volume);
+
+        if let Some(node) = self.slots.stopping.get(&self.task.slot) {
+            return DataAffinity::AfterStop(node.clone());
+        }
+        if let Some(lost) = self.loss() {
+            return DataAffinity::Lost(lost);
+        }
+
+        if is_spread(self.task) { self.find_own_copy(first) } else { self.find_common_copy(first, companions) }
+    }
+
+    /// Returns where the slot has written to its volumes, or else where its last task was.
+    fn own_node(&self) -> Option<&NodeId> {
+        let claimed = self.claim.map(|record| &record.node).filter(|node| self.tables.nodes().get(node).is_some());
+        claimed.or_else(|| self.slots.newest.get(&self.task.slot))
+    }
+
+    fn holders(&self, volume: &NodeLocalVolume<'_>) -> Vec<NodeId> {
+        let is_external = volume.record.is_some_and(|record| record.external && !record.noted);
+        // The volume was created by hand, and not on the node where it was last looked for.
+        let refused = self.slots.rejected.get(&self.task.slot).filter(|_| is_external && self.claim.is_none());
+
+        let nodes = volume
+            .record
+            .iter()
+            .flat_map(|record| record.nodes.iter().filter(|node| !record.replaced_on.contains(node)));
+        nodes.filter(|node| self.tables.nodes().get(node).is_some() && refused != Some(node)).cloned().collect()
+    }
+
+    fn loss(&self) -> Option<LostData> {
+        let own = self.claim.and_then(|record| {
+            let mut volumes = record.claim.all_data().filter(|data| data.kind == DataKind::Volume);
+            volumes.find_map(|data| {
+                let is_mounted = self.volumes.iter().any(|volume| volume.name == data.source);
+                claims::lost_with_node(self.tables, record, data).filter(|_| is_mounted)
+            })
+        });
+        own.or_else(|| self.volumes.iter().find_map(|volume| claims::lost_volume(self.tables, &volume.name)))
+    }
+
+    /// For a service of which each replica has its volumes on a separate node.
+    fn find_own_copy(&self, first: &NodeLocalVolume<'_>) -> DataAffinity {
+        let others = self.slots.newest.iter().filter(|(slot, _)| **slot != self.task.slot);
+        let taken: HashSet<&NodeId> = others.map(|(_, node)| node).collect();
+        let free_holders = |volume: &NodeLocalVolume<'_>| {
+            let mut nodes = self.holders(volume);
             nodes.retain(|node| volume.own || !taken.contains(node));
             nodes.reverse();
+            nodes
+        };
+
+        // The slot's last node may have joined again under another id, or may have lost the volume.
+        let holders = self.holders(first);
+        let own = self.own_node().filter(|own| holders.is_empty() || holders.contains(own));
+        if let Some(own) = own {
+            return on_nodes(vec![own.clone()], first);
+        }
+
+        for volume in &self.volumes {
+            let mut nodes = free_holders(volume);
+            nodes.retain(|node| volume.own || !self.is_claimed(node));
             if !nodes.is_empty() {
-                return VolumeAffinity::On { nodes, volume: volume.name.clone() };
+                return on_nodes(nodes, volume);
             }
         }
-        return VolumeAffinity::Rather(Vec::new());
+        DataAffinity::Rather(Vec::new())
     }
-    let known: Vec<(&NodeLocalVolume<'_>, Vec<NodeId>)> =
-        volumes.iter().map(|volume| (volume, nodes_of(volume))).filter(|(_, nodes)| !nodes.is_empty()).collect();
-    let Some((first, nodes)) = known.first() else {
-        return match own {
-            // Older versions did not record where the volume is.
-            Some(own) => VolumeAffinity::On { nodes: vec![own.clone()], volume: first.name.clone() },
-            None => VolumeAffinity::Rather(companions.nodes(tables, task)),
+
+    /// Returns whether a node has the data of another slot, which need not have a task now.
+    fn is_claimed(&self, node: &NodeId) -> bool {
+        let mut siblings = claims::of_service(self.tables, &self.task.service_name);
+        siblings.any(|record| record.node == *node && record.claim.owner.slot != self.task.slot)
+    }
+
+    /// For a service whose replicas share their volumes, also with other services.
+    fn find_common_copy(&self, first: &NodeLocalVolume<'_>, companions: &mut CoMountedVolumes) -> DataAffinity {
+        let mut known = Vec::new();
+        for volume in &self.volumes {
+            let mut nodes = self.holders(volume);
+            nodes.retain(|node| !claims::is_outdated(self.tables, &volume.name, node));
+            known.extend((!nodes.is_empty()).then_some((volume, nodes)));
+        }
+
+        let Some((first, nodes)) = known.first() else {
+            return match self.slots.newest.get(&self.task.slot) {
+                // Older versions did not record where the volume is.
+                Some(own) => on_nodes(vec![own.clone()], first),
+                None => DataAffinity::Rather(companions.nodes(self.tables, self.task)),
+            };
         };
-    };
-    let have_all = |node: &&NodeId| known.iter().all(|(_, nodes)| nodes.contains(node));
-    let node = own.filter(have_all).or_else(|| nodes.iter().rev().find(have_all));
-    if let Some(node) = node {
-        return VolumeAffinity::On { nodes: vec![node.clone()], volume: first.name.clone() };
+        let has_all = |node: &&NodeId| known.iter().all(|(_, nodes)| nodes.contains(node));
+        if let Some(node) = self.own_node().filter(has_all).or_else(|| nodes.iter().rev().find(has_all)) {
+            return on_nodes(vec![node.clone()], first);
+        }
+
+        let place = |(volume, nodes): &(&NodeLocalVolume<'_>, Vec<NodeId>)| {
+            Some((format!("volume {}", volume.name), nodes.last()?.clone()))
+        };
+        let other = known.iter().find(|(_, others)| !others.iter().any(|node| nodes.contains(node)));
+        match known.first().and_then(place).zip(other.or(known.last()).and_then(place)) {
+            Some((one, other)) => DataAffinity::Apart([one, other]),
+            None => DataAffinity::Rather(Vec::new()),
+        }
     }
-    let last =
-        |(volume, nodes): &(&NodeLocalVolume<'_>, Vec<NodeId>)| Some((volume.name.clone(), nodes.last()?.clone()));
-    let other = known.iter().find(|(_, others)| !others.iter().any(|node| nodes.contains(node)));
-    match known.first().and_then(last).zip(other.or(known.last()).and_then(last)) {
-        Some((one, other)) => VolumeAffinity::Apart([one, other]),
-        None => VolumeAffinity::Rather(Vec::new()),
-    }
+}
+
+fn on_nodes(nodes: Vec<NodeId>, volume: &NodeLocalVolume<'_>) -> DataAffinity {
+    DataAffinity::On { nodes, data: format!("volume {}", volume.name) }
 }
 
 /// Records where the task's volumes are, now that it has a node.
@@ -310,6 +339,9 @@ pub(crate) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &
         noted: template.is_none(),
         removing: false,
         nodes: vec![node.clone()],
+        generations: BTreeMap::new(),
+        vanished_from: None,
+        replaced_on: Vec::new(),
     }
 }
 
@@ -326,20 +358,6 @@ pub(crate) fn note_running(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         Some(node) => record_volume_nodes(tx, &Task { node: None, ..Task::clone(task) }, node),
         None => Ok(()),
     })
-}
-
-/// Explains why a task cannot run where its data is: the scheduler's reasons for that node, and what to do.
-pub(crate) fn explain(tables: &Tables, node: &NodeId, volume: &str, reasons: &[String]) -> String {
-    let down = tables.nodes().get(node).is_some_and(|node| node.status.state != NodeState::Ready);
-    let name = node_name(tables, node);
-    let why: Vec<&str> =
-        reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason.as_str())).collect();
-    let why = if why.is_empty() { "cannot take it".to_owned() } else { why.join(" and ") };
-    let remedy = match down {
-        true => format!("if it never comes back: hoist node rm {}", node_argument(tables, node)),
-        false => format!("to start elsewhere with an empty volume: label {}=anywhere", VolumePolicy::VOLUMES_LABEL),
-    };
-    format!("waiting for node {name}, which has its volume {volume} and {why} ({remedy})")
 }
 
 #[cfg(test)]

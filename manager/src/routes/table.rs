@@ -73,8 +73,9 @@ fn backends(tables: &Tables, service: &Service) -> Vec<RouteBackend> {
         let is_silent = node.status.state == NodeState::Down || node.status.late;
         Some((is_silent, RouteBackend { id, node: node.id.clone(), container, address }))
     };
-    let ready =
+    let serving =
         tables.tasks_of(&service.id).filter(|task| task.desired == TaskState::Running && task.status.is_serving());
+    let ready = serving.filter(|task| !task.is_on_trial);
     let (silent, answering): (Vec<_>, Vec<_>) = ready.filter_map(backend).partition(|(is_silent, _)| *is_silent);
     // A silent node may only have lost its connection to the managers.
     let chosen = if answering.is_empty() { silent } else { answering };

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hoist_proto::clock::Timestamp;
 use hoist_proto::spec::{
-    Availability, FailureAction, FileContent, FileMount, Service, ServiceSpec, Task, TaskSpec, UpdateConfig,
-    UpdateState, UpdateStatus,
+    Availability, ExclusiveTasks, FailureAction, FileContent, FileMount, PortSpec, Service, ServiceSpec, Task,
+    TaskSpec, UpdateConfig, UpdateState, UpdateStatus,
 };
 use hoist_store::Tables;
 
-use crate::hash::spec_hash;
+use crate::{claims, hash::spec_hash, networks::is_cluster};
 
 /// How long a container has to run at least before an update that nobody watches counts as successful.
 const MIN_UPDATE_MONITOR: Duration = Duration::from_secs(10);
@@ -26,6 +26,24 @@ pub(crate) fn update_config(service: &Service) -> UpdateConfig {
 
 pub(crate) fn with_rollback(config: UpdateConfig) -> UpdateConfig {
     UpdateConfig { failure_action: FailureAction::Rollback, monitor: config.monitor.max(MIN_UPDATE_MONITOR), ..config }
+}
+
+/// Returns why a task has to stop before its successor starts, although its service asks for `start-first`.
+pub(crate) fn why_stops_first(tables: &Tables, service: &Service, task: &Task) -> Option<String> {
+    if let Some(data) = claims::writes_alone(tables, service, task) {
+        return Some(format!(
+            "two containers would write to its {data} (if that is safe: label {}=false)",
+            ExclusiveTasks::EXCLUSIVE_LABEL
+        ));
+    }
+    if is_cluster(tables) {
+        return None;
+    }
+
+    let fixed = |port: &PortSpec| port.host_port.filter(|(first, last)| first == last && *first != 0);
+    let is_kept = |port: &&PortSpec| service.spec.task.container.ports.iter().any(|new| fixed(new) == fixed(port));
+    let (port, _) = task.spec.container.ports.iter().filter(is_kept).find_map(fixed)?;
+    Some(format!("only one container can publish port {port}"))
 }
 
 /// Whether the service has `undo_data`, and its last change has brought another image.

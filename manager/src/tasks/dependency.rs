@@ -67,6 +67,9 @@ fn required_state(tables: &Tables, dependency: &ServiceDependency) -> Dependency
     if service.spec.lifecycle != ServiceLifecycle::Running {
         return DependencyState::Waiting(format!("{name} is not set to run"));
     }
+    if service.spec.is_asleep() {
+        return DependencyState::Waiting(format!("{name} is being woken"));
+    }
     let tasks = current(tables, service);
     if tasks.len() < wanted(service.spec.mode) {
         return DependencyState::Waiting(format!("{name} is being created"));

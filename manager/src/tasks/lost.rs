@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{ExclusiveTasks, Mount, NodeState, ServiceMode, Task, TaskState, UpdateOrder},
+    spec::{ExclusiveTasks, Mount, NodeState, ServiceMode, Task, TaskState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::{node_argument, node_name};
+use crate::claims;
 
 /// Whether the task's node is down or removed, so that the task's status is no longer reported.
 pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
@@ -30,8 +31,8 @@ pub(crate) fn is_unreachable(tables: &Tables, task: &Task) -> bool {
     is_lost(tables, task) && may_be_running(tables, task)
 }
 
-/// Whether another task may take this one's place only once it has provably stopped: a job's, or the only writer of a
-/// volume that all nodes can mount. A service that is updated with `start-first` evidently tolerates two.
+/// Whether another task may take this one's place only once it has provably stopped: a job's, or the only writer of data
+/// that all nodes can mount.
 pub(crate) fn is_exclusive(tables: &Tables, task: &Task) -> bool {
     let Some(spec) = tables.services().get(&task.service).map(|service| &service.spec) else { return false };
     match (spec.mode, ExclusiveTasks::of_labels(&spec.labels)) {
@@ -39,9 +40,8 @@ pub(crate) fn is_exclusive(tables: &Tables, task: &Task) -> bool {
         (ServiceMode::ReplicatedJob { .. }, _) => true,
         (_, Ok(Some(ExclusiveTasks(is_exclusive)))) => is_exclusive,
         (ServiceMode::Replicated { replicas }, _) => {
-            replicas <= 1
-                && spec.update.as_ref().is_none_or(|update| update.order == UpdateOrder::StopFirst)
-                && task.spec.container.mounts.iter().any(|mount| writes_shared_volume(tables, mount))
+            let has_shared_volume = task.spec.container.mounts.iter().any(|mount| writes_shared_volume(tables, mount));
+            replicas <= 1 && (has_shared_volume || claims::kept_data(tables, task).iter().any(|data| data.is_shared))
         }
     }
 }

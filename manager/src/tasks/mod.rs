@@ -19,7 +19,8 @@ use hoist_store::{RecordIndex, Tables};
 use crate::marks::{MOVED_SPEC_HASH, QUEUED_MESSAGE};
 
 pub(crate) use definition::{
-    is_changing_image, is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, with_rollback,
+    is_changing_image, is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, why_stops_first,
+    with_rollback,
 };
 pub(crate) use dependency::{
     DependencyState, can_await_dependencies, dependency_state, has_stopped_dependency, is_surplus, may_start,

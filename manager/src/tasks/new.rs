@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{ContainerSpec, RecordMeta, Service, Task, TaskState, TaskStatus, UpdateOrder},
+    spec::{ClaimScope, ContainerSpec, RecordMeta, Service, Task, TaskState, TaskStatus, UpdateOrder},
 };
 use hoist_store::Tx;
 
@@ -49,6 +49,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         let place = if file.secret { "/run/secrets" } else { "" };
         file.target = format!("{place}/{}", file.target);
     }
+    spec.claim_scope = ClaimScope::of_labels(&service.spec.labels);
     if may_use_service_labels(&spec.container) {
         spec.service_labels.clone_from(&service.spec.labels);
     }
@@ -74,6 +75,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         checkpoint_on_stop: false,
         replaces: None,
         rejected_on: Vec::new(),
+        is_on_trial: false,
     }
 }
 

@@ -60,6 +60,7 @@ impl RecordChange {
     fn required_protocol(&self) -> Protocol {
         match self {
             Self::Put { object: AnyRecord::Cluster(cluster) } => cluster.protocol,
+            Self::Put { object: AnyRecord::Claim(_) } => Protocol::CLAIMS,
             Self::Status { .. } => Protocol::STATUS_ONLY_UPDATES,
             Self::Job { .. } => Protocol::QUEUE_SIZE_LIMITS,
             Self::Put { .. } | Self::Move { .. } | Self::Remove { .. } => Protocol::FIRST,
@@ -103,6 +104,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         checkpoint_on_stop,
         replaces,
         rejected_on,
+        is_on_trial,
     } = task;
     Arc::ptr_eq(spec, &before.spec)
         && *desired == before.desired
@@ -122,6 +124,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *started_with == before.started_with
         && *replaces == before.replaces
         && *rejected_on == before.rejected_on
+        && *is_on_trial == before.is_on_trial
 }
 
 const LOG_ENTRY_NOUN: &str = "log entry";

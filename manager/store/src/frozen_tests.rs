@@ -24,6 +24,7 @@ fn frozen_records_of_every_kind_open_whole() {
             RecordKind::Revision => check::<spec::Revision>,
             RecordKind::Automation => check::<spec::Automation>,
             RecordKind::Certificate => check::<spec::Certificate>,
+            RecordKind::Claim => check::<spec::ClusterClaim>,
         };
         check_kind(&format!("cluster-{kind}"));
     }

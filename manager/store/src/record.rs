@@ -4,12 +4,12 @@ use std::{fmt, hash::Hash, sync::Arc};
 
 use hoist_proto::{
     id::{
-        AttachmentId, CertificateId, ClusterId, ConfigId, JobId, NetworkId, NodeId, RevisionId, SecretId, ServiceId,
-        TaskId, VolumeId,
+        AttachmentId, CertificateId, ClaimId, ClusterId, ConfigId, JobId, NetworkId, NodeId, RevisionId, SecretId,
+        ServiceId, TaskId, VolumeId,
     },
     spec::{
-        Attachment, Automation, Certificate, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue,
-        RecordMeta, Revision, Secret, Service, ServiceLifecycle, Task,
+        Attachment, Automation, Certificate, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job, Node,
+        Queue, RecordMeta, Revision, Secret, Service, ServiceLifecycle, Task,
     },
 };
 use serde::{
@@ -37,6 +37,7 @@ pub enum RecordKind {
     Revision,
     Automation,
     Certificate,
+    Claim,
 }
 
 impl fmt::Display for RecordKind {
@@ -56,6 +57,7 @@ impl fmt::Display for RecordKind {
             Self::Revision => "revision",
             Self::Automation => "automation",
             Self::Certificate => "certificate",
+            Self::Claim => "claim",
         })
     }
 }
@@ -73,6 +75,8 @@ pub enum RecordIndex {
     ActiveOn,
     /// The name of a service that a service depends on.
     Dependency,
+    /// A volume or a path of the host that is claimed.
+    Source,
     /// One of the [`subset`]s of a table.
     Subset,
 }
@@ -234,4 +238,11 @@ records! {
     Revision(Revision, RevisionId, revisions, unique: false, |this| vec![(RecordIndex::Project, this.project.as_str())]),
     Automation(Automation, ClusterId, automations, unique: false, |_this| Vec::new()),
     Certificate(Certificate, CertificateId, certificates, unique: true, |this| vec![(RecordIndex::Name, this.host.as_str())]),
+    Claim(ClusterClaim, ClaimId, claims, unique: false, |this| {
+        let mut keys = named(&this.name, this.claim.project.as_deref());
+        keys.push((RecordIndex::Service, this.claim.owner.service_name.as_str()));
+        keys.push((RecordIndex::Node, this.node.as_str()));
+        keys.extend(this.claim.all_data().map(|data| (RecordIndex::Source, data.source.as_str())));
+        keys
+    }),
 }

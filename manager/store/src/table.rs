@@ -9,8 +9,8 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     protocol::Protocol,
     spec::{
-        Attachment, Automation, Certificate, Cluster, ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, Queue,
-        Revision, Secret, Service, Task, TaskSpec,
+        Attachment, Automation, Certificate, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job,
+        JobSpec, Node, Queue, Revision, Secret, Service, Task, TaskSpec,
     },
 };
 
@@ -111,6 +111,7 @@ pub struct Tables {
     pub(crate) revisions: Table<Revision>,
     pub(crate) automations: Table<Automation>,
     pub(crate) certificates: Table<Certificate>,
+    pub(crate) claims: Table<ClusterClaim>,
     /// The definition of each service's newest task: the next task most likely has the same one.
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
@@ -178,6 +179,10 @@ macro_rules! with_kind {
                 type $type = hoist_proto::spec::Certificate;
                 $body
             }
+            $crate::RecordKind::Claim => {
+                type $type = hoist_proto::spec::ClusterClaim;
+                $body
+            }
         }
     };
 }
@@ -242,6 +247,10 @@ impl Tables {
 
     pub fn certificates(&self) -> &Table<Certificate> {
         &self.certificates
+    }
+
+    pub fn claims(&self) -> &Table<ClusterClaim> {
+        &self.claims
     }
 
     /// Returns the record of notifications and followed images, which exists once one of them was used.
@@ -315,6 +324,7 @@ impl Tables {
         let revisions = self.revisions.iter().cloned().map(AnyRecord::Revision);
         let automations = self.automations.iter().cloned().map(AnyRecord::Automation);
         let certificates = self.certificates.iter().cloned().map(AnyRecord::Certificate);
+        let claims = self.claims.iter().cloned().map(AnyRecord::Claim);
         let rest = jobs.chain(queues).chain(attachments).chain(revisions).chain(automations).chain(certificates);
         clusters
             .chain(nodes)
@@ -325,6 +335,7 @@ impl Tables {
             .chain(secrets)
             .chain(configs)
             .chain(rest)
+            .chain(claims)
     }
 
     /// Makes a record that comes from the log or a snapshot share memory with others: tasks of one definition share it,

@@ -226,6 +226,17 @@ pub struct ClusterVolume {
     /// the most recent last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
+    /// How often each node's copy has been moved or restored, unless that is never. A higher generation outdates the others.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub generations: BTreeMap<NodeId, u64>,
+    /// The node that lacks the volume although the records said that it had data there, while no other node has reported
+    /// it. That happens when the records are older than a move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vanished_from: Option<NodeId>,
+    /// The nodes whose copies a restore has replaced, or a user has given up, while they were away. Such a copy gets another
+    /// name when its node is back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced_on: Vec<NodeId>,
 }
 
 /// A secret's record. The bytes are encrypted before they reach a disk.

@@ -121,3 +121,10 @@ fn is_within(found: &str, wanted: &str) -> bool {
         _ => false,
     }
 }
+
+impl super::Placement {
+    /// Returns whether a node meets all constraints.
+    pub fn is_met_by(&self, node: &Node) -> bool {
+        self.constraints.iter().all(|text| text.parse::<Constraint>().is_ok_and(|constraint| constraint.met_by(node)))
+    }
+}

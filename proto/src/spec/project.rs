@@ -100,6 +100,9 @@ pub struct UpOptions {
     /// Whether this is `stack deploy`, whose unhealthy containers are replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stack: bool,
+    /// The containers that were created but not started get no published ports, until `publish-ports` or the next `up`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub withhold_ports: bool,
 }
 
 /// The body of `down`.

@@ -80,7 +80,16 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
-    /// Returns whether the service has no tasks until a request arrives.
+    /// Gives a sleeping service its replicas back.
+    pub fn wake(&mut self) {
+        if self.is_asleep() {
+            let in_file = self.compose.as_ref().and_then(|origin| origin.replicas_in_file);
+            let replicas = self.autoscale.map(|policy| policy.min).or(in_file).unwrap_or(1).max(1);
+            self.mode = ServiceMode::Replicated { replicas };
+        }
+    }
+
+    /// Returns whether the service runs no tasks until a request arrives.
     pub fn is_asleep(&self) -> bool {
         self.sleep_after.is_some() && self.mode == ServiceMode::Replicated { replicas: 0 }
     }

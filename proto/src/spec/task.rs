@@ -67,6 +67,9 @@ pub struct Task {
     /// The nodes that rejected the slot's last tasks, since one of them last ran; the latest is last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rejected_on: Vec<NodeId>,
+    /// What the task writes may yet be undone, so its ports stay closed. Written by managers only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_on_trial: bool,
 }
 
 /// Returns whether the record leaves out the task's definition, because it is known from elsewhere.
@@ -143,6 +146,13 @@ pub struct TaskSpec {
     /// The service's labels when the task was created; only set if a template may refer to them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub service_labels: BTreeMap<String, String>,
+    /// What the service's labels chose when the task was created; only set in tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claim_scope: Option<super::ClaimScope>,
+    /// The host's paths with the slot's data that another node has found on a shared file system. They must be on one here
+    /// too. Only set in tasks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shared_paths: Vec<String>,
 }
 
 /// The files of a project's secrets and configs, which are read again whenever a container starts on their node.
@@ -352,6 +362,9 @@ pub struct TaskStatus {
     pub interrupted: bool,
     pub addresses: Vec<TaskAddress>,
     pub ports: Vec<PublishedPort>,
+    /// Whether the container's ports are still closed because of [`Task::is_on_trial`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub withholds_ports: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointOutcome>,
     /// The task was rejected because its node could not provide its devices, not because of an error in the task.

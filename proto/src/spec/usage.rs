@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::ClaimHolders;
+
 /// The volumes and images that must not be pruned, although no container may use them at the moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -14,6 +16,8 @@ pub struct ResourcesInUse {
     pub images: BTreeSet<String>,
     /// The names of all services that are not jobs of the queue.
     pub services: BTreeSet<String>,
+    /// All services that exist, also those without containers.
+    pub claim_holders: ClaimHolders,
 }
 
 /// A task that has not stopped yet, in the response to `GET /hoist/v1/nodes/{id}/tasks`.

@@ -69,8 +69,14 @@ pub struct FailedMove {
 #[serde(rename_all = "snake_case", tag = "event")]
 pub enum VolumeEvent {
     Progress(VolumeProgress),
-    Done { message: String },
-    Error { message: String },
+    Done {
+        message: String,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        warnings: Vec<String>,
+    },
+    Error {
+        message: String,
+    },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,11 @@
-//! The steps of moves, backups and restores that the leader asks a node to take.
+//! What the leader asks a node to do with its volumes and claims: the steps of moves, backups and restores, and others.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackupPolicy, BackupTarget};
+use super::{BackupPolicy, BackupTarget, Claim};
+use crate::id::ServiceId;
 
 /// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move or of a [`super::DataCheckpoint`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -63,11 +64,40 @@ pub enum VolumeStep {
         target: BackupTarget,
         snapshot: String,
         may_replace: bool,
+        /// The generation that the restored volume has at least.
+        #[serde(default)]
+        generation: u64,
     },
     Progress {
         volume: String,
     },
     HasRestic,
+    /// Returns a [`super::DataFinding`] for each of these sources that is claimed.
+    MeasureData {
+        sources: Vec<String>,
+    },
+    /// Ends the claims on a source if it is missing, or in any case. Returns whether there were any.
+    ForgetData {
+        source: String,
+        even_if_present: bool,
+    },
+    /// Ends the claims of removed services on their anonymous volumes, which are deleted if `deletes`.
+    ReleaseAnonymous {
+        services: Vec<ServiceId>,
+        deletes: bool,
+    },
+    /// Makes a copy that has been replaced a plain volume with another name.
+    SetAside {
+        volume: String,
+        new_name: String,
+    },
+    /// Returns the trash, as [`super::DeletedVolume`]s.
+    ListDeleted,
+    /// Brings back what has this id in the trash.
+    Undelete {
+        id: String,
+        new_name: Option<String>,
+    },
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -76,6 +106,11 @@ pub struct VolumeFacts {
     pub bytes: u64,
     /// By the name of the volume.
     pub labels: BTreeMap<String, BTreeMap<String, String>>,
+    #[serde(default)]
+    pub generations: BTreeMap<String, u64>,
+    /// The claims on these volumes, which move with them.
+    #[serde(default)]
+    pub claims: Vec<Claim>,
 }
 
 /// Why a step was not taken.

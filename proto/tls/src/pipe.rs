@@ -104,6 +104,13 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        async fn report_claims(
+            &self,
+            _: Request<wire::ReportClaimsRequest>,
+        ) -> Result<Response<wire::ReportClaimsResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn find_volume(
             &self,
             _: Request<wire::FindVolumeRequest>,

@@ -1,7 +1,7 @@
 //! Interactive sessions, with OpenSSH's clients.
 
 use super::{Background, GpuLab};
-use crate::support::wait_until;
+use crate::support::{run, wait_until};
 
 const ON_WORKER: &str = "--constraint node.hostname==w1";
 const STATE: &str = "hoist session ls --format '{{.State}}'";
@@ -181,4 +181,19 @@ fn sessions_wait_in_the_queue_and_keep_to_their_limits() {
     lab.wait_for("hoist session ls --format '{{.State}}{{.Reason}}'", "running\n");
     lab.ann("hoist session create second busybox; hoist session rm -f second").ok();
     assert_eq!(lab.ann(STATE).ok(), "running\n");
+}
+
+#[test]
+fn retiring_a_node_names_its_sessions_and_keeps_their_files() {
+    let lab = GpuLab::new("admins: [bob]\n");
+    lab.ann(&format!("hoist session create thesis {ON_WORKER} busybox")).ok();
+    lab.wait_for(STATE, "running\n");
+    lab.ann("hoist session stop thesis").ok();
+    assert!(lab.root("hoist node update --availability drain w1").stderr.contains("session ann/thesis"));
+
+    let on_worker = |line: &str| run(lab.on("w1").args(["sh", "-ec", line]));
+    assert!(on_worker("hoist swarm leave").fails(1).contains("thesis"));
+    on_worker("hoist swarm leave --force").ok();
+    assert!(lab.root("hoist node rm --force w1").stderr.contains("session ann/thesis cannot start again"));
+    assert_eq!(on_worker("hoist ps -aq").ok().lines().count(), 1);
 }

@@ -101,7 +101,9 @@ pub fn converged(lab: &TestLab, jobs: &[String]) -> Result<(), String> {
     if let Some(job) = unfinished {
         return Err(format!("job {job} has not completed:\n{}", lab.on(MANAGERS[0], &["job", "show", job]).stdout));
     }
-    ["db", "writer", "web"].into_iter().try_for_each(|service| report_is_true(lab, service))?;
+    ["db", "writer", "anonymous", "directory", "web"]
+        .into_iter()
+        .try_for_each(|service| report_is_true(lab, service))?;
     web_runs_one_good_release(lab)?;
     match (0..NODES.len()).find(|node| !client::send(lab, *node, 0)) {
         Some(node) => Err(format!("the database does not answer through {}", NODES[node])),

@@ -15,6 +15,8 @@ use std::{
 use client::Client;
 use steps::Operator;
 
+use crate::support::disk::TestDisk;
+
 const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 const WORKERS: [&str; 2] = ["w1", "w2"];
 const NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
@@ -45,6 +47,7 @@ fn try_seed(offset: u64) {
 
 fn operate(seed: u64, rounds: u64, history: &mut Vec<String>) {
     let lab = project::start_lab();
+    let _shared = TestDisk::fuse(&lab.path().join("shared"));
     let client = Client::default();
     let mut operator = Operator::deploy(&lab, &client);
     let mut rng = fastrand::Rng::with_seed(seed);

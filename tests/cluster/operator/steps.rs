@@ -172,7 +172,16 @@ impl<'a> Operator<'a> {
         });
         if let Err(why) = result {
             checks::assert_safe(self.lab, self.client);
-            let tasks = self.manage(&["service", "ps", "--no-trunc", "shop_db", "shop_writer", "shop_web"]);
+            let tasks = self.manage(&[
+                "service",
+                "ps",
+                "--no-trunc",
+                "shop_db",
+                "shop_writer",
+                "shop_anonymous",
+                "shop_directory",
+                "shop_web",
+            ]);
             panic!("the cluster does not converge: {why}\n{}", tasks.stdout);
         }
     }

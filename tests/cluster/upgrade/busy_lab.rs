@@ -161,6 +161,11 @@ fn busy_lab_of_an_earlier_release_upgrades_without_restarting_a_task() {
     }
     assert!(wait_until(|| cluster.hosts.iter().all(|host| agreed(host) == NEWEST)));
 
+    // The database has got its claim, with its container running all the time.
+    let claims = || cluster.hosts[0].hoist(&["compose", "data", "--format", "{{.Service}} {{.State}}"]).stdout;
+    assert!(wait_until(|| claims().contains("db present")));
+    assert_eq!(running_containers(&cluster), containers);
+
     drop(visitors);
     for (node, host) in cluster.hosts.iter().enumerate() {
         let failed: Vec<String> = responses(host).into_iter().filter(|response| response != "served").collect();

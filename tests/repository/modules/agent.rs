@@ -211,6 +211,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
             "lifecycle",
             &[
                 "apparmor",
+                "cluster",
                 "container",
                 "error",
                 "events",

@@ -20,16 +20,17 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("protocol_version", &["retry", "sweep"]),
         // Queries on the tables.
         ("networks", &[]),
-        ("tasks", &["hash", "marks", "networks"]),
+        ("claims", &[]),
+        ("tasks", &["claims", "hash", "marks", "networks"]),
         ("revisions", &["hash"]),
-        ("placement", &["marks", "networks", "revisions", "tasks"]),
+        ("placement", &["claims", "marks", "networks", "revisions", "tasks"]),
         ("routes", &["protocol_version"]),
-        ("jobs", &["placement", "protocol_version", "tasks"]),
+        ("jobs", &["claims", "placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
-        ("orchestrator", &["marks", "networks", "placement", "retry", "sweep", "tasks"]),
+        ("orchestrator", &["claims", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
         ("queue", &["device_use", "hash", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
-        ("scheduler", &["placement", "retry", "sweep", "tasks"]),
+        ("scheduler", &["claims", "placement", "retry", "sweep", "tasks"]),
         // Several managers.
         ("leader", &["error"]),
         ("peers", &["caller", "sweep"]),
@@ -41,6 +42,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
             &[
                 "ca",
                 "caller",
+                "claims",
                 "device_use",
                 "leader",
                 "networks",
@@ -58,6 +60,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
             "control",
             &[
                 "ca",
+                "claims",
                 "hash",
                 "images",
                 "jobs",

@@ -27,7 +27,7 @@ pub use sample::samples;
 use values::{remove_known, values_of};
 
 /// The format that this release writes.
-pub const NEWEST_FORMAT: u32 = 3;
+pub const NEWEST_FORMAT: u32 = 4;
 
 const STORED_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stored");
 

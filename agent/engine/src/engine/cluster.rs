@@ -5,7 +5,10 @@ use std::sync::{Arc, PoisonError};
 use hoist_proto::spec::{FileMount, ResourcesInUse};
 
 use super::Engine;
-use crate::{Result, cluster::ClusterData};
+use crate::{
+    Result,
+    cluster::{ClusterData, NewVolume},
+};
 
 impl Engine {
     /// Sets the provider of information about the cluster's volumes and images.
@@ -24,8 +27,8 @@ impl Engine {
     /// # Errors
     /// `Conflict` if this machine lacks the volume and another node has it.
     #[hoist_toolbox::boxed]
-    pub async fn check_new_volume(&self, name: &str) -> Result<Option<String>> {
-        self.inner.check_new_volume(name).await
+    pub async fn check_new_volume(&self, name: &str, content: NewVolume) -> Result<Option<String>> {
+        self.inner.check_new_volume(name, content).await
     }
 
     /// Returns whether a reboot has erased any of a container's secrets.

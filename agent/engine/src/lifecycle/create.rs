@@ -8,6 +8,7 @@ use hoist_proto::spec::{ContainerSpec, FileContent, Mount, NamespaceMode, Networ
 use hoist_proto::unit::parse_bytes;
 
 use super::{job, labels, mounts};
+use crate::cluster::{NewVolume, VolumeHolders};
 use crate::container::{ContainerHandle, write_json};
 use crate::inner::EngineInner;
 use crate::model::{ContainerRemoveOptions, ContainerRunState, CreatedContainer, EffectiveConfig};
@@ -102,7 +103,7 @@ impl EngineInner {
         // The scheduler has already placed a task on the node that has its volumes.
         if !spec.labels.contains_key(label::TASK) {
             for volume in spec.mounts.iter().filter_map(Mount::local_volume) {
-                warnings.extend(self.check_new_volume(volume).await?);
+                warnings.extend(self.check_new_volume(volume, NewVolume::Empty).await?);
             }
         }
         let selinux = labels::choose(self, id, &spec)?;
@@ -167,13 +168,19 @@ impl EngineInner {
     }
 
     /// Refuses to create an empty volume whose data is on another node; warns if the managers cannot be asked.
-    pub(crate) async fn check_new_volume(&self, name: &str) -> Result<Option<String>> {
+    pub(crate) async fn check_new_volume(&self, name: &str, content: NewVolume) -> Result<Option<String>> {
         let Some(cluster) = self.cluster_data().filter(|_| self.options.volumes.inspect(name).is_err()) else {
             return Ok(None);
         };
         match cluster.volume_holders(name).await {
-            Ok(nodes) if nodes.is_empty() => Ok(None),
-            Ok(nodes) => Err(EngineError::Conflict(format!(
+            Ok(VolumeHolders { lost_with: Some(node), .. }) if content == NewVolume::Empty => {
+                Err(EngineError::Conflict(format!(
+                    "volume {name} was on node {node}, and no node has it now: restore it, or start empty with \
+                     \"hoist volume forget {name}\""
+                )))
+            }
+            Ok(VolumeHolders { nodes, .. }) if nodes.is_empty() => Ok(None),
+            Ok(VolumeHolders { nodes, .. }) => Err(EngineError::Conflict(format!(
                 "volume {name} is on node {}, not on this machine: run the command there or as a job (hoist job submit), or \
              create an empty volume here with \"hoist volume create {name}\"",
                 nodes.join(", ")

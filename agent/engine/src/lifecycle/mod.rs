@@ -3,6 +3,7 @@
 mod account;
 mod checkpoint;
 mod create;
+mod data;
 mod devices;
 mod durability;
 mod end;
@@ -19,6 +20,7 @@ mod standard_files;
 mod start;
 mod stop;
 mod stopped_files;
+mod unlisted;
 mod update;
 
 pub(crate) use recover::recover;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use hoist_proto::id::ContainerId;
-use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
+use hoist_proto::spec::{ClaimHolders, ContainerSpec, DeletionCause, Mount, MountKind, VolumeSpec};
 use hoist_toolbox::blocking;
 
 use super::run_as::{self, OpenedMountSource};
@@ -68,7 +68,7 @@ pub(super) fn plan(
             let name = mount.source.as_deref().unwrap_or_default();
             anonymous = name.is_empty();
             let there = !anonymous && engine.options.volumes.inspect(name).is_ok();
-            let volume = engine.options.volumes.create(VolumeSpec {
+            let volume = engine.options.volumes.ensure(VolumeSpec {
                 name: mount.source.clone().unwrap_or_default(),
                 driver: mount.driver.clone().unwrap_or_default(),
                 driver_options: mount.driver_options.clone(),
@@ -151,7 +151,7 @@ pub(super) fn release(engine: &EngineInner, id: &ContainerId, mounts: &[PlannedM
         };
         engine.options.volumes.release(name, id.as_str());
         if remove && planned.anonymous {
-            match engine.options.volumes.remove(name) {
+            match engine.options.volumes.delete(name, DeletionCause::Container, &ClaimHolders::none()) {
                 Ok(()) => engine.events.publish("volume", "destroy", actor(name, &[])),
                 Err(error) => tracing::debug!(volume = name, error = %error, "cannot remove an anonymous volume"),
             }

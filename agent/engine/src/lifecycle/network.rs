@@ -90,6 +90,21 @@ impl EngineInner {
         }
     }
 
+    pub(crate) async fn withhold_ports(&self, handle: &ContainerHandle, withholds: bool) -> Result<()> {
+        let _op = handle.op.lock().await;
+        if handle.cell().state.withholds_ports == withholds {
+            return Ok(());
+        }
+
+        let request = attach_request(&handle.record())?.filter(|_| !withholds && handle.status().is_up());
+        if let Some(ports) = request.map(|request| request.ports).filter(|ports| !ports.is_empty()) {
+            self.options.networks.request_ports(handle.id.as_str(), ports).await?;
+        }
+
+        handle.change(true, |cell| cell.state.withholds_ports = withholds);
+        Ok(())
+    }
+
     /// Finds a network of this machine, or one of the cluster's, which is created here on first use.
     pub(crate) async fn find_network(&self, name: &str) -> Result<Network> {
         match self.options.networks.inspect(name).await {

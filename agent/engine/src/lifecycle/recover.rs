@@ -42,6 +42,7 @@ pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
                     path = %entry.path().display(),
                     "cannot read a container's record, so it is not listed: repair container.json, or remove the directory"
                 );
+                engine.note_unlisted(&id);
                 ids.insert(id);
             }
             None => {
@@ -72,6 +73,7 @@ pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
     }
     let live: HashSet<String> = live.into_iter().collect();
     remove_leftovers(engine, &ids, &live);
+    engine.adopt_claims();
     for (handle, channel) in alive {
         engine.spawn_exit_monitor(&handle, channel);
     }

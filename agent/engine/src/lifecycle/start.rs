@@ -146,6 +146,8 @@ impl EngineInner {
         record: &Arc<ContainerRecord>,
         restore: Option<CheckpointSource>,
     ) -> Result<StartedContainer> {
+        self.check_data(record).await?;
+
         let run_dir = &handle.run_dir;
         let bundle = run_dir.join(ROOTFS_DIR);
         fs_err::create_dir_all(&bundle)?;
@@ -156,7 +158,10 @@ impl EngineInner {
         let image = LayerUnion::new(snapshot.lower.clone());
         let attach = async {
             self.publish_connected(handle, &self.pseudo_networks(&record.spec.network_mode).await);
-            let Some(request) = network::attach_request(record)? else { return Ok((None, Vec::new())) };
+            let Some(mut request) = network::attach_request(record)? else { return Ok((None, Vec::new())) };
+            if handle.cell().state.withholds_ports {
+                request.ports.clear();
+            }
             let (attached, networks) = self.attach_networks(handle, record, request).await?;
             self.publish_connected(handle, &networks);
             Ok::<_, EngineError>((Some(attached.sandbox.path), attached.endpoints))
@@ -174,10 +179,15 @@ impl EngineInner {
             let accounts = account::prepare(record, run_as, &files).await?;
             Ok::<_, EngineError>((mounts, opened, resolve_job_user(&dir, &root, run_as)?, accounts))
         };
+        let prepare_and_claim = async {
+            let prepared = prepare.await?;
+            Ok::<_, EngineError>((prepared, self.record_claim(record).await))
+        };
         // Wait for both even if one fails, so that it is known what the other has created.
-        let (attached, prepared) = tokio::join!(attach, prepare);
+        let (attached, prepared) = tokio::join!(attach, prepare_and_claim);
+        let (sandbox, endpoints) = attached?;
         // The opened mount sources must stay open until the container runs.
-        let ((sandbox, endpoints), (mut mounts, _opened, user, accounts)) = (attached?, prepared?);
+        let ((mut mounts, _opened, user, accounts), claim) = prepared?;
         let mut names = files::write_network_files(self, handle, record, &endpoints).await?;
         names.extend(accounts);
         // Only a container that has run can have been linked by one that is running.
@@ -234,7 +244,11 @@ impl EngineInner {
             runtime: self.other_runtime(record)?,
             restore,
         };
-        self.supervise(handle, request).await
+        let started = self.supervise(handle, request).await?;
+        if let Some(claim) = claim {
+            claim.keep();
+        }
+        Ok(started)
     }
 
     async fn supervise(

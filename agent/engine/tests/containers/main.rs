@@ -346,9 +346,10 @@ fn volumes_are_filled_and_shared() {
         .await;
         assert_eq!(out, "1\n", "{err}");
         assert_eq!(std::fs::read_to_string(m.root().join("made/here/file")).unwrap(), "x\n");
-        assert!(engine.volumes().remove("store").is_err());
+        let delete = || engine.volumes().delete("store", DeletionCause::Removal, &ClaimHolders::Unknown);
+        assert!(delete().is_err());
         engine.prune(PruneOptions::default()).await.unwrap();
-        engine.volumes().remove("store").unwrap();
+        delete().unwrap();
         engine.close().await;
     });
 }

@@ -259,9 +259,15 @@ impl NetworkCore {
         if !come.is_empty() || !gone.is_empty() {
             self.mesh_files().save_machines(&self.mesh.machines);
         }
+
+        // A machine that has joined again has the address of the node that it was.
+        let successors =
+            self.mesh.machines.iter().filter(|machine| gone.iter().any(|former| former.node == machine.node));
+        let come: Vec<MeshMachine> =
+            come.iter().chain(successors.filter(|machine| !come.contains(machine))).copied().collect();
         let told = self
             .change_firewall(|f| f.set_mesh_machines(gone, false))
-            .and_then(|()| self.change_firewall(|f| f.set_mesh_machines(come, true)))
+            .and_then(|()| self.change_firewall(|f| f.set_mesh_machines(&come, true)))
             .map_err(refused(action()));
         result.and(told)
     }

@@ -34,6 +34,14 @@ impl NetworkCore {
         Ok(ports)
     }
 
+    pub(crate) fn request_ports(&mut self, container: &str, ports: Vec<PortSpec>) -> Result<(), Error> {
+        let held = self.containers.get_mut(container).ok_or_else(|| Error::NoSandbox(container.to_owned()))?;
+        held.record.requested_ports = ports;
+
+        self.sync_requested_ports(container)?;
+        self.save(container)
+    }
+
     /// Publishes the requested ports if the host can reach the container, and withdraws them if it cannot, as on an
     /// internal network. Returns the ports that it has published.
     pub(super) fn sync_requested_ports(&mut self, container: &str) -> Result<Vec<PublishedPort>, Error> {

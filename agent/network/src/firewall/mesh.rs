@@ -9,6 +9,7 @@
 //!
 //! So a task sees its client's own address, and responses go through the machine to which the client has connected.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
 use hoist_proto::spec::Protocol;
@@ -186,8 +187,10 @@ impl Firewall {
             let mut t = NftTransaction::new(INET);
             let marked = some.iter().filter_map(|m| Some((MacAddress::for_address(m.address), mark(m.address)?)));
             let all: Vec<SetElement> = marked.map(|(mac, mark)| machine(mac, mark)).collect();
+            // A machine that has joined again is there twice, and an element can only be removed once.
+            let nodes: BTreeSet<IpAddr> = some.iter().map(|m| m.node).collect();
             let sources = |v6: bool| -> Vec<SetElement> {
-                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| SetElement::address(m.node)).collect()
+                nodes.iter().filter(|node| node.is_ipv6() == v6).map(|node| SetElement::address(*node)).collect()
             };
             let sets = [(MESH_MACHINES, all), (MESH_SOURCES, sources(false)), (MESH_SOURCES6, sources(true))];
             for (set, elements) in &sets {

@@ -3,6 +3,7 @@
 
 use std::{os::unix::fs::MetadataExt, path::PathBuf};
 
+use hoist_proto::spec::DeletionCause;
 use rustix::fs::{CWD, RenameFlags};
 
 use super::{VOLUME_DATA_DIR, VolumeStore, valid_name};
@@ -46,7 +47,7 @@ impl VolumeStore {
         Ok(root.sync_all()?)
     }
 
-    /// Exchanges the volumes' files with the copies if `restores`. Whichever are not in use afterwards stay for a day.
+    /// Exchanges the volumes' files with the copies if `restores`. Whichever are not in use afterwards go to the trash.
     ///
     /// # Errors
     /// [`Error::InUse`].
@@ -65,7 +66,7 @@ impl VolumeStore {
                     .map_err(std::io::Error::from)?;
                 fs_err::File::open(self.inner.root.join(name))?.sync_all()?;
             }
-            fs_err::rename(dir, self.place_for_replaced(name)?)?;
+            self.move_to_trash(&dir, name, DeletionCause::Replaced)?;
         }
         // It is gone already if this step is repeated.
         let _ = std::fs::remove_dir(saved);
@@ -92,8 +93,8 @@ mod tests {
         fs::write(&file, "damaged").unwrap();
         store.save_checkpoint("one", &names).unwrap();
 
-        // A file in the place of the directory for replaced copies ends the step right after the exchange.
-        let obstacle = root.path().join("volumes/.replaced");
+        // A file in the place of the trash ends the step right after the exchange.
+        let obstacle = root.path().join("volumes/.deleted");
         fs::write(&obstacle, "").unwrap();
         store.end_checkpoint("one", &names, true).unwrap_err();
         fs::remove_file(obstacle).unwrap();
@@ -101,6 +102,6 @@ mod tests {
             store.end_checkpoint("one", &names, true).unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap(), "good");
         }
-        assert_eq!(store.replaced_sizes().len(), 1);
+        assert_eq!(store.deleted().len(), 1);
     }
 }

@@ -66,8 +66,14 @@ impl VolumeStore {
         self.commit(&staged, volume)
     }
 
-    /// Gives a complete copy its name.
+    /// Gives a complete copy its name. Services that have waited for a volume of that name take this one.
     pub(super) fn commit(&self, staged: &Path, volume: Volume) -> Result<Volume, Error> {
+        let volume = self.rename_staged(staged, volume)?;
+        self.accept_volume(&volume.name);
+        Ok(volume)
+    }
+
+    fn rename_staged(&self, staged: &Path, volume: Volume) -> Result<Volume, Error> {
         let dir = self.inner.root.join(&volume.name);
         let mut entries = self.entries();
         if let Some(entry) = entries.get_mut(&volume.name) {
@@ -77,6 +83,7 @@ impl VolumeStore {
             fs_err::File::open(&dir)?.sync_all()?;
             entry.volume.labels.remove(COPY_FINGERPRINT_LABEL);
             entry.volume.labels.extend(volume.labels.into_iter().filter(|(label, _)| label == COPY_FINGERPRINT_LABEL));
+            entry.volume.generation = volume.generation;
             write(&dir, &entry.volume)?;
             return Ok(entry.seen());
         }

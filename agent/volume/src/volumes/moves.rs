@@ -4,25 +4,27 @@
 //! receives, keeps the complete copy under a hidden name, and activates it once the cluster has switched.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     io::{Read, Write},
     path::PathBuf,
     sync::{Arc, MutexGuard, PoisonError},
 };
 
-use hoist_proto::spec::VolumeSpec;
+use hoist_proto::spec::{Claim, DeletionCause, VolumeFacts, VolumeSpec};
 use hoist_toolbox::{AtomicWrite, json};
 
 use super::{
-    StagingDirectory, VOLUME_DATA_DIR, VOLUME_RECORD_FILE, VolumeStore, import::check_fillable, new_volume, valid_name,
-    write,
+    ANONYMOUS_LABEL, StagingDirectory, VOLUME_DATA_DIR, VOLUME_RECORD_FILE, VolumeEntry, VolumeStore, deletion::erase,
+    import::check_fillable, new_volume, valid_name, write,
 };
 use crate::{COPY_FINGERPRINT_LABEL, CopyProgress, Error, TreeSender, model::VolumeRecord, receive_tree};
 
 /// The file in a volume's directory that makes it unmountable. It has the id of the move.
-const SEAL_FILE: &str = "sealed";
+pub(super) const SEAL_FILE: &str = "sealed";
 /// The suffix of the directory with the complete copies of a move.
 const ARRIVED_SUFFIX: &str = ".arrived";
+/// The file in that directory with the claims on the copies. No volume can have this name.
+const CLAIMS_FILE: &str = ".claims.json";
 
 #[derive(Default)]
 pub(super) struct MovesInProgress {
@@ -118,19 +120,26 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Keeps what has been received, also after a restart. `volumes` has the labels of each.
+    /// Keeps what has been received, also after a restart.
     ///
     /// # Errors
     /// Fails if it is gone.
-    pub fn keep_arrived(&self, id: &str, volumes: BTreeMap<String, BTreeMap<String, String>>) -> Result<(), Error> {
+    pub fn keep_arrived(&self, id: &str, facts: VolumeFacts) -> Result<(), Error> {
         let mut moves = self.moves(id)?;
         let staging = moves.receivers.remove(id).ok_or(Error::MoveLost)?;
-        for (name, mut labels) in volumes {
+        for (name, mut labels) in facts.labels {
             let dir = staging.path().join(valid_name(&name)?);
             fs_err::metadata(dir.join(VOLUME_DATA_DIR))?;
             labels.insert(COPY_FINGERPRINT_LABEL.to_owned(), id.to_owned());
-            write(&dir, &new_volume(name, VolumeSpec { labels, ..VolumeSpec::default() }))?;
+
+            let mut volume = new_volume(name, VolumeSpec { labels, ..VolumeSpec::default() });
+            volume.anonymous = volume.labels.contains_key(ANONYMOUS_LABEL);
+            volume.generation = facts.generations.get(&volume.name).copied().unwrap_or(0) + 1;
+            write(&dir, &volume)?;
         }
+
+        let claims = serde_json::to_vec(&facts.claims).map_err(std::io::Error::from)?;
+        AtomicWrite::PRIVATE.write(&staging.path().join(CLAIMS_FILE), &claims)?;
         fs_err::rename(staging.path(), self.arrived_path(id)?)?;
         Ok(fs_err::File::open(&self.inner.root)?.sync_all()?)
     }
@@ -160,21 +169,53 @@ impl VolumeStore {
         for (dir, volume) in volumes {
             self.commit(&dir, volume)?;
         }
-        let _ = std::fs::remove_dir_all(arrived);
+
+        // The file is gone if this step is repeated after it was complete.
+        let claims = std::fs::read(arrived.join(CLAIMS_FILE)).unwrap_or_default();
+        for claim in json::from_slice::<Vec<Claim>>(&claims).unwrap_or_default() {
+            self.add_to_claim(&claim);
+        }
+        let _ = erase(&arrived);
         Ok(())
     }
 
-    /// Sets the sealed volumes of a move aside, where they stay for a day.
+    /// Moves the sealed volumes of a move to the trash.
     ///
     /// # Errors
     /// Fails if they cannot be renamed.
     pub fn retire(&self, id: &str, names: &[String]) -> Result<(), Error> {
         self.moves(id)?.senders.retain(|(other, _), _| other != id);
-        let mut entries = self.entries();
         for name in names.iter().filter(|name| self.is_sealed_by(id, name)) {
-            fs_err::rename(self.inner.root.join(name), self.place_for_replaced(name)?)?;
+            // The claims end first: after a crash, one without its volume would look like a missing disk.
+            self.end_claims("its volume has moved to another node", |_, data| data.source == *name);
+
+            let mut entries = self.entries();
+            self.move_to_trash(&self.inner.root.join(name), name, DeletionCause::Replaced)?;
             entries.remove(name);
         }
+        Ok(fs_err::File::open(&self.inner.root)?.sync_all()?)
+    }
+
+    /// Makes a copy that another one has replaced a plain volume with a new name, if it is still there.
+    ///
+    /// # Errors
+    /// Fails while a container has it mounted.
+    pub fn set_aside(&self, name: &str, new_name: &str) -> Result<(), Error> {
+        self.entries().get(name).map_or(Ok(()), VolumeEntry::check_unmounted)?;
+        self.end_claims("another copy has replaced its volume", |_, data| data.source == name);
+
+        let mut entries = self.entries();
+        let Some(entry) = entries.get(name) else { return Ok(()) };
+        entry.check_unmounted()?;
+        let place = self.inner.root.join(valid_name(new_name)?);
+        fs_err::rename(self.inner.root.join(name), &place)?;
+        entries.remove(name);
+
+        let mut volume = new_volume(new_name.to_owned(), VolumeSpec::default());
+        volume.mountpoint = place.join(VOLUME_DATA_DIR);
+        let written = write(&place, &volume);
+        entries.insert(new_name.to_owned(), VolumeEntry::new(volume));
+        written?;
         Ok(fs_err::File::open(&self.inner.root)?.sync_all()?)
     }
 
@@ -194,7 +235,7 @@ impl VolumeStore {
             fs_err::File::open(self.inner.root.join(name))?.sync_all()?;
         }
         drop(received);
-        let _ = std::fs::remove_dir_all(arrived);
+        let _ = erase(&arrived);
         Ok(())
     }
 }

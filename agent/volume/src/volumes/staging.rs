@@ -1,22 +1,21 @@
-//! Directories in which a copy is prepared, and the copies that were replaced.
+//! Directories in which a copy is prepared.
 
 use std::{
     fs::File,
     io::{BufReader, BufWriter},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
 };
 
-use hoist_proto::{id::ContainerId, spec::VolumeSpec};
+use hoist_proto::{
+    id::ContainerId,
+    spec::{DeletionCause, VolumeSpec},
+};
 use rustix::fs::{CWD, RenameFlags};
 
-use super::{INCOMING_SUFFIX, VOLUME_DATA_DIR, VolumeStore, new_volume, valid_name, write};
-use crate::{CopyError, CopyProgress, Error, TreeSender, receive_tree};
+use super::{INCOMING_SUFFIX, VOLUME_DATA_DIR, VolumeStore, deletion::erase, new_volume, valid_name, write};
+use crate::{CopyError, CopyProgress, Error, TreeSender, Volume, receive_tree};
 
-/// The directory with copies that a move or a restore has replaced, each named after that time and its volume.
-const REPLACED_DIR: &str = ".replaced";
-const REPLACED_KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 const PIPE_BUFFER_BYTES: usize = 1 << 20;
 
 /// A directory that no container can reach. Dropping it removes what is still there.
@@ -72,7 +71,7 @@ impl StagingDirectory {
 impl Drop for StagingDirectory {
     fn drop(&mut self) {
         // If this fails, the next start of the daemon removes it.
-        let _ = fs_err::remove_dir_all(&self.0);
+        let _ = erase(&self.0);
     }
 }
 
@@ -88,17 +87,24 @@ impl VolumeStore {
     }
 
     /// Makes the staged files those of a volume, in one step. A volume that has files is refused unless `may_replace`;
-    /// the result is then where these are kept for a day.
+    /// the result is then where these are in the trash. The volume gets at least this generation.
     ///
     /// # Errors
     /// [`Error::NotEmpty`] and [`Error::InUse`]; the volume is then unchanged.
-    pub fn install(&self, staged: &StagingDirectory, name: &str, may_replace: bool) -> Result<Option<PathBuf>, Error> {
+    pub fn install(
+        &self,
+        staged: &StagingDirectory,
+        name: &str,
+        may_replace: bool,
+        generation: u64,
+    ) -> Result<Option<PathBuf>, Error> {
         rustix::fs::syncfs(fs_err::File::open(staged.data())?.file()).map_err(std::io::Error::from)?;
-        let entries = self.entries();
-        let Some(entry) = entries.get(valid_name(name)?).filter(|entry| may_replace && entry.volume.options.is_empty())
+        let mut entries = self.entries();
+        let Some(entry) =
+            entries.get_mut(valid_name(name)?).filter(|entry| may_replace && entry.volume.options.is_empty())
         else {
             drop(entries);
-            let mut volume = new_volume(name.to_owned(), VolumeSpec::default());
+            let mut volume = Volume { generation, ..new_volume(name.to_owned(), VolumeSpec::default()) };
             volume.mountpoint = self.inner.root.join(name).join(VOLUME_DATA_DIR);
             write(staged.path(), &volume)?;
             return self.commit(staged.path(), volume).map(|_| None);
@@ -106,39 +112,17 @@ impl VolumeStore {
         entry.check_unmounted()?;
         self.check_not_sealed(name)?;
         // The exchange happens outside the staging directory, which a restart would remove with the old files in it.
-        let aside = self.place_for_replaced(name)?;
-        fs_err::rename(staged.path(), &aside)?;
+        let aside = self.move_to_trash(staged.path(), name, DeletionCause::Replaced)?;
         let (kept, mountpoint) = (aside.join(VOLUME_DATA_DIR), &entry.volume.mountpoint);
         rustix::fs::renameat_with(CWD, &kept, CWD, mountpoint, RenameFlags::EXCHANGE).map_err(std::io::Error::from)?;
         fs_err::File::open(self.inner.root.join(name))?.sync_all()?;
-        Ok(Some(kept))
-    }
 
-    /// Returns a path that does not exist yet, and that is removed after a day.
-    pub(super) fn place_for_replaced(&self, name: &str) -> Result<PathBuf, Error> {
-        let dir = self.inner.root.join(REPLACED_DIR);
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let millis = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        Ok(dir.join(format!("{millis}-{name:.200}")))
-    }
-
-    /// Returns the size of each replaced copy, in bytes.
-    pub fn replaced_sizes(&self) -> Vec<u64> {
-        let copies = std::fs::read_dir(self.inner.root.join(REPLACED_DIR)).into_iter().flatten().flatten();
-        copies.filter_map(|copy| Some(crate::measure(&copy.path()).ok()?.bytes)).collect()
-    }
-
-    /// Removes the replaced copies that are older than a day. Returns whether any are left.
-    pub fn remove_old_replaced(&self) -> bool {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let mut is_any_left = false;
-        for entry in std::fs::read_dir(self.inner.root.join(REPLACED_DIR)).into_iter().flatten().flatten() {
-            let Some(millis) = entry.file_name().to_str().and_then(|name| name.split_once('-')?.0.parse().ok()) else {
-                continue;
-            };
-            let is_old = now.saturating_sub(Duration::from_millis(millis)) >= REPLACED_KEPT_FOR;
-            is_any_left |= !is_old || std::fs::remove_dir_all(entry.path()).is_err();
+        if generation > entry.volume.generation {
+            entry.volume.generation = generation;
+            write(&self.inner.root.join(name), &entry.volume)?;
         }
-        is_any_left
+        drop(entries);
+        self.accept_volume(name);
+        Ok(Some(kept))
     }
 }

@@ -1,4 +1,7 @@
+use hoist_proto::spec::{ClaimHolders, DeletionCause};
+
 use super::*;
+use crate::PruneOptions;
 
 fn spec(name: &str, options: &[(&str, &str)]) -> VolumeSpec {
     let driver_options = options.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
@@ -18,7 +21,7 @@ fn volumes_persist_across_reopen() {
     let volumes = VolumeStore::open(dir.path()).unwrap();
     assert_eq!(volumes.inspect("data").unwrap(), made);
     assert_eq!(volumes.inspect(&anonymous.name).unwrap(), anonymous);
-    volumes.remove("data").unwrap();
+    volumes.delete("data", DeletionCause::Removal, &ClaimHolders::Unknown).unwrap();
     assert!(matches!(volumes.inspect("data"), Err(Error::NotFound(_))));
     assert!(!made.mountpoint.exists());
 }
@@ -30,7 +33,7 @@ fn volume_in_use_is_not_removed() {
     let anonymous = volumes.create(spec("", &[])).unwrap();
     volumes.create(spec("named", &[])).unwrap();
     volumes.acquire(&anonymous.name, "0123456789abcdef").unwrap();
-    let error = volumes.remove(&anonymous.name).unwrap_err();
+    let error = volumes.delete(&anonymous.name, DeletionCause::Removal, &ClaimHolders::Unknown).unwrap_err();
     assert!(error.to_string().ends_with("by container 0123456789ab"), "{error}");
     assert!(volumes.prune(&PruneOptions::default()).unwrap().removed.is_empty());
     volumes.release(&anonymous.name, "0123456789abcdef");

@@ -8,6 +8,8 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::{ContainerRemoveOptions, EngineError, PruneOptions, StopOptions, StopTimeout, TerminalSize};
+use hoist_proto::spec::Claim;
+use hoist_toolbox::blocking;
 
 use crate::{ApiState, dto::container::ContainersPruned, error::ApiError, params::QueryParams, version::ApiVersion};
 
@@ -91,8 +93,23 @@ pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>, params:
         return Ok(StatusCode::NO_CONTENT);
     }
     let options = ContainerRemoveOptions { force: params.flag("force"), volumes: params.flag("v") };
+    let claimant = state.engine.claimant(&id);
     state.engine.remove(&id, options).await?;
+    if let Some(claimant) = claimant {
+        note_removed_container(&state, claimant).await;
+    }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// On a single machine, removing a service's container by name gives up its data, which can then be pruned as with Docker.
+async fn note_removed_container(state: &ApiState, claimant: Claim) {
+    if state.member.is_active() || state.engine.has_container_of(&claimant.owner) {
+        return;
+    }
+
+    let volumes = state.engine.volumes().clone();
+    blocking(move || volumes.end_claims("a user has removed its container", |claim, _| claim.owner == claimant.owner))
+        .await;
 }
 
 pub async fn resize(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {

@@ -51,7 +51,9 @@ pub async fn create(
 /// immediately.
 fn warnings(state: &ApiState, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
     let control = state.control()?;
-    let found: Vec<String> = control.missing_ingress_warning(id).into_iter().chain(control.unmet_devices(id)).collect();
+    let mut found: Vec<String> =
+        control.missing_ingress_warning(id).into_iter().chain(control.unmet_devices(id)).collect();
+    found.extend(control.service(id.as_str()).iter().flat_map(|service| control.data_warnings(service)));
     Ok((!found.is_empty()).then_some(found))
 }
 

@@ -287,6 +287,9 @@ pub struct DiskUsage {
     /// Hoist's own: the sizes of the copies that moves, restores and updates keep for a day.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_volumes: Vec<u64>,
+    /// Hoist's own: the same for the volumes of `down --volumes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_volumes: Vec<u64>,
 }
 
 /// A cached result of builds.

@@ -53,6 +53,9 @@ pub struct VolumeCreateRequest {
 pub struct VolumePruneResponse {
     pub volumes_deleted: Option<Vec<String>>,
     pub space_reclaimed: u64,
+    /// Hoist's own: the volumes that no container uses but that have the data of a service, with its name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes_kept: BTreeMap<String, String>,
 }
 
 /// The response to `POST /hoist/v1/volumes/measure`, whose body is a list of paths.

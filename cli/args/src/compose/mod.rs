@@ -55,6 +55,8 @@ pub enum ComposeCommand {
     Cp(CpArgs),
     /// Create containers for services without starting them.
     Create(CreateArgs),
+    /// Show where everything is that the project's services have written, and whether it is backed up.
+    Data(DataArgs),
     /// Stop and remove containers and networks.
     Down(DownArgs),
     /// Show events of the project's containers as they happen.
@@ -324,6 +326,14 @@ pub struct LogsArgs {
     /// Show timestamps.
     #[arg(short, long)]
     pub timestamps: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist compose data --format json")]
+pub struct DataArgs {
+    /// Output format: `table`, `json` or a Go template.
+    #[arg(long, default_value = "table")]
+    pub format: String,
 }
 
 #[derive(Debug, Args)]

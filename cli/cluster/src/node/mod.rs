@@ -15,6 +15,7 @@ use hoist_cli_base::{
     failure::Failure,
 };
 use hoist_docker::dto::node::{Node, NodeSpec};
+use hoist_proto::spec::NodeData;
 
 const MAX_UPDATE_ATTEMPTS: usize = 20;
 const UPDATE_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -46,4 +47,9 @@ pub async fn change(
         }
     }
     Err(Failure::new(format!("cannot update node {name}, because it changes too often; try again")))
+}
+
+/// Returns what only a node has. Older daemons do not know.
+async fn data_on(cx: &Context, node: &str) -> NodeData {
+    cx.client.get(format!("/hoist/v1/nodes/{}/data", path_segment(node))).read().await.unwrap_or_default()
 }

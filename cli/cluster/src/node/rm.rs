@@ -2,16 +2,37 @@
 
 use hoist_args::node::RmArgs;
 use hoist_cli_base::{CommandResult, Context, each::each};
+use hoist_proto::spec::{DataKind, DataSummary, NodeData};
 
-use super::path;
+use super::{data_on, path};
 
 /// Removes nodes from the cluster.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
     let force = args.force;
     each(cx, &args.nodes, |name| async move {
+        let left = data_on(cx, name).await;
         cx.client.delete(path(name)).flag("force", force).done().await?;
+        warn_of_loss(cx, name, &left);
         Ok(name.to_owned())
     })
     .await
+}
+
+fn warn_of_loss(cx: &Context, node: &str, left: &NodeData) {
+    for DataSummary { owner, data, .. } in left.data.iter().filter(|one| one.is_kept && one.owner.slot != 0) {
+        let source = data.short_source();
+        let restore = match data.kind {
+            DataKind::Volume => format!("restore it with \"hoist backup restore {source}\", or "),
+            _ => String::new(),
+        };
+        cx.printer.warn(format!(
+            "service {} waits for its {data}, which stays on {node}: {restore}start empty with \"hoist volume forget {source}\"",
+            owner.service_name
+        ));
+    }
+
+    for session in &left.sessions {
+        cx.printer.warn(format!("session {session} cannot start again: its files stay on {node}"));
+    }
 }

@@ -11,7 +11,7 @@ use hoist_cli_base::{
 };
 use hoist_proto::spec::ActiveTask;
 
-use super::{change, get};
+use super::{change, data_on, get};
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -46,6 +46,11 @@ pub async fn run(cx: &Context, args: UpdateArgs) -> CommandResult {
     for ActiveTask { name, cannot_move } in tasks {
         if let Some(why) = cannot_move {
             cx.printer.warn(format!("{name} is stopped and cannot move to another node: {why}"));
+        }
+    }
+    if drains {
+        for session in data_on(cx, &args.node).await.sessions {
+            cx.printer.warn(format!("the files of session {session} stay on this node until it starts on another one"));
         }
     }
     if args.wait {

@@ -10,6 +10,7 @@ mod bind_sources;
 mod build;
 mod config;
 mod containers;
+mod data;
 pub mod events;
 mod existing;
 mod follow;
@@ -136,6 +137,7 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
         ComposeCommand::Cp(flags) => one::cp(context, project, flags).await,
         ComposeCommand::Create(flags) => up::create(context, project, flags).await,
         ComposeCommand::Down(flags) => lifecycle::down(context, project, flags).await,
+        ComposeCommand::Data(flags) => data::run(context, project, flags).await,
         ComposeCommand::Events(flags) => events::run(context, project, flags).await,
         ComposeCommand::Exec(flags) => one::exec(context, project, flags).await,
         ComposeCommand::Export(flags) => one::export(context, project, flags).await,
@@ -171,6 +173,12 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
 /// Returns the merged files, with or without interpolated variables.
 pub fn canonical(context: &Context, args: &ProjectArgs, interpolate: bool) -> Result<String, Failure> {
     config::text(context, args, interpolate)
+}
+
+/// Opens the ports that an `up` has withheld.
+#[hoist_toolbox::boxed(local)]
+pub async fn publish_ports(context: &Context, args: &ProjectArgs, project: &str) -> Result<(), Failure> {
+    lifecycle::change(context, args, project, "publish-ports", &()).await.map(drop)
 }
 
 /// Stops and removes a project, and shows the progress.

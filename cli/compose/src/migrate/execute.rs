@@ -252,6 +252,12 @@ impl<'a> Migration<'a> {
                 _ => self.context.client.post(format!("{}/start", container_path(workload))).done().await?,
             }
         }
+
+        for workload in batch {
+            if let Definition::Project(project) = &workload.definition {
+                project.publish_ports(self.context).await?;
+            }
+        }
         Ok(())
     }
 
@@ -333,7 +339,7 @@ impl<'a> Migration<'a> {
         if is_back {
             problems.push(format!("it runs under {engine} again, with the data that it had before"));
         }
-        // The copies are outdated from now on. They are kept if containers may have written to them.
+        // The copies are kept if containers may have written to them.
         let mut kept = Vec::new();
         for name in log.volumes {
             let remove = context.client.delete(format!("/volumes/{}", path_segment(&name)));
@@ -343,7 +349,7 @@ impl<'a> Migration<'a> {
         }
         if !kept.is_empty() {
             problems.push(format!(
-                "before the next attempt, remove the outdated copies: hoist volume rm {}",
+                "Hoist's copies have whatever its containers wrote meanwhile; before the next attempt, remove them: hoist volume rm {}",
                 kept.join(" ")
             ));
         }

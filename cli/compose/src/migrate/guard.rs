@@ -10,9 +10,12 @@ use hoist_cli_base::{
 use hoist_cli_engine::prompt;
 use hoist_compose::model::Project;
 use hoist_docker::dto::{container::ContainerListEntry, system::SystemInfoResponse, volume::Volume};
-use hoist_proto::{label, spec::PathState};
+use hoist_proto::{clock::Timestamp, label, spec::PathState};
 
-use super::source::{self, KNOWN_ENGINES, SourceEngine};
+use super::{
+    inventory::{self, Container},
+    source::{self, KNOWN_ENGINES, SourceEngine},
+};
 
 /// An engine that hangs must not block `up`.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,8 +25,18 @@ struct Findings {
     engine: &'static str,
     is_reachable: bool,
     is_running: bool,
-    /// Its volumes that have data and that Hoist lacks.
+    /// Its volumes that have data and that Hoist lacks, or has without any files.
     volumes: Vec<Volume>,
+    /// Its containers that have run after Hoist's copies of their data were made, or whose data Hoist has never had.
+    newer: Vec<String>,
+}
+
+/// What Hoist has of a project.
+struct OwnData<'a> {
+    /// The names of the volumes that it lacks, or that are empty.
+    missing: &'a [&'a str],
+    volumes: &'a [Volume],
+    has_run: bool,
 }
 
 /// Prints the warnings. On a terminal, and without `assume_yes`, it fails unless the user wants to continue.
@@ -31,9 +44,12 @@ struct Findings {
 pub async fn check_before_up(context: &Context, project: &Project, assume_yes: bool) -> Result<(), Failure> {
     // An error of Hoist's daemon is reported by `up` itself.
     let Ok(Some(found)) = find(context, project).await else { return Ok(()) };
-    let Findings { engine, is_reachable, is_running, volumes } = found;
+    let Findings { engine, is_reachable, is_running, volumes, newer } = found;
     if is_running {
         context.printer.warn(format!("{engine} is running project {}; this starts a second copy", project.name));
+    }
+    for finding in &newer {
+        context.printer.warn(format!("{engine} may have newer data: {finding}"));
     }
     let mut names = vec![project.name.as_str()];
     for volume in &volumes {
@@ -46,7 +62,7 @@ pub async fn check_before_up(context: &Context, project: &Project, assume_yes: b
         }
     }
     // The other engine may know only the volumes.
-    let names = if names.len() > volumes.len() && !is_running { &names[1..] } else { &names[..] };
+    let names = if names.len() > volumes.len() && !is_running && newer.is_empty() { &names[1..] } else { &names[..] };
     let first = if is_reachable { String::new() } else { format!("start {engine} and ") };
     let flag = if is_running { " --move" } else { "" };
     let advice = format!("To bring it over with its data, {first}run: hoist migrate{flag} {}", names.join(" "));
@@ -62,20 +78,27 @@ async fn find(context: &Context, project: &Project) -> Result<Option<Findings>, 
     if source::own_socket(context).is_none() {
         return Ok(None);
     }
+    let engines: Vec<SourceEngine> =
+        SourceEngine::candidates(context).into_iter().filter(|engine| !engine.is_dormant()).collect();
     let mut missing = Vec::new();
+    let mut ours = Vec::new();
     // A volume with options keeps its data outside of both engines.
     for volume in project.volumes.values().filter(|volume| volume.driver_opts.is_empty()) {
-        if inspect_volume(&context.client, &volume.name).await?.is_none() {
-            missing.push(volume.name.as_str());
+        match inspect_volume(&context.client, &volume.name).await? {
+            Some(own) if engines.is_empty() || has_files(context, &own).await? => ours.push(own),
+            _ => missing.push(volume.name.as_str()),
         }
     }
     let mut asked = Vec::new();
-    for engine in SourceEngine::candidates(context).iter().filter(|engine| !engine.is_dormant()) {
+    for engine in &engines {
         // The user has decided already if the project runs under Hoist.
+        let has_run = has_started(&context.client, &project.name).await?;
         if missing.is_empty() && is_running(&context.client, &project.name).await? {
             return Ok(None);
         }
-        let Ok(Ok(Some(found))) = tokio::time::timeout(ENGINE_TIMEOUT, ask(engine, project, &missing)).await else {
+
+        let own = OwnData { missing: &missing, volumes: &ours, has_run };
+        let Ok(Ok(Some(found))) = tokio::time::timeout(ENGINE_TIMEOUT, ask(engine, project, &own)).await else {
             continue;
         };
         asked.push(engine.name);
@@ -96,7 +119,7 @@ async fn find(context: &Context, project: &Project) -> Result<Option<Findings>, 
             ..Volume::default()
         };
         let volumes = missing.iter().map(volume).collect();
-        let found = Findings { engine, is_reachable: false, is_running: false, volumes };
+        let found = Findings { engine, is_reachable: false, is_running: false, volumes, newer: Vec::new() };
         if let Some(found) = keep_relevant(context, found).await? {
             return Ok(Some(found));
         }
@@ -105,16 +128,46 @@ async fn find(context: &Context, project: &Project) -> Result<Option<Findings>, 
 }
 
 /// Returns what an engine has, or `None` if it is Hoist under another name.
-async fn ask(engine: &SourceEngine, project: &Project, missing: &[&str]) -> Result<Option<Findings>, ClientError> {
+async fn ask(engine: &SourceEngine, project: &Project, own: &OwnData<'_>) -> Result<Option<Findings>, ClientError> {
     if source::is_hoist(&engine.client).await? {
         return Ok(None);
     }
     let mut volumes = Vec::new();
-    for name in missing {
+    for name in own.missing {
         volumes.extend(inspect_volume(&engine.client, name).await?);
     }
     let is_running = is_running(&engine.client, &project.name).await?;
-    Ok(Some(Findings { engine: engine.name, is_reachable: true, is_running, volumes }))
+    let newer = if is_running || own.has_run { Vec::new() } else { newer_data(engine, project, own).await? };
+    Ok(Some(Findings { engine: engine.name, is_reachable: true, is_running, volumes, newer }))
+}
+
+/// Describes the data that an engine's stopped containers of the project have written, and that Hoist lacks.
+async fn newer_data(engine: &SourceEngine, project: &Project, own: &OwnData<'_>) -> Result<Vec<String>, ClientError> {
+    let mut newer = Vec::new();
+    for listed in containers_of(&engine.client, &project.name, true).await? {
+        let container: Container = engine.client.get(format!("/containers/{}/json", listed.id)).answer().await?;
+        let name = inventory::name_of(&container);
+        let Some(ended) = container.state.finished_at.parse::<Timestamp>().ok().filter(|at| at.as_second() > 0) else {
+            continue;
+        };
+
+        for mount in container.mounts.iter().filter(|mount| mount.kind == "volume" && mount.rw) {
+            let copy = own.volumes.iter().find(|volume| volume.name == mount.name);
+            let copied = copy.and_then(|copy| copy.created_at.parse::<Timestamp>().ok());
+            if inventory::is_anonymous(&mount.name) {
+                newer.push(format!("its container {name} has an anonymous volume at {}", mount.destination));
+            } else if copied.is_some_and(|copied| copied.as_second() < ended.as_second()) {
+                newer.push(format!("its container {name} has run since Hoist's volume {} was made", mount.name));
+            }
+        }
+    }
+    Ok(newer)
+}
+
+async fn has_files(context: &Context, volume: &Volume) -> Result<bool, ClientError> {
+    let request = context.client.post("/hoist/v1/paths").json(&[&volume.mountpoint])?;
+    let states: BTreeMap<String, PathState> = request.read().await?;
+    Ok(states.get(&volume.mountpoint) == Some(&PathState::Present))
 }
 
 /// Leaves out the volumes without data, which only the daemon has the right to find out. Returns `None` if there is
@@ -123,7 +176,7 @@ async fn keep_relevant(context: &Context, mut found: Findings) -> Result<Option<
     let paths: Vec<&str> = found.volumes.iter().map(|volume| volume.mountpoint.as_str()).collect();
     let states: BTreeMap<String, PathState> = context.client.post("/hoist/v1/paths").json(&paths)?.read().await?;
     found.volumes.retain(|volume| states.get(&volume.mountpoint) == Some(&PathState::Present));
-    Ok((found.is_running || !found.volumes.is_empty()).then_some(found))
+    Ok((found.is_running || !found.volumes.is_empty() || !found.newer.is_empty()).then_some(found))
 }
 
 async fn inspect_volume(client: &Client, name: &str) -> Result<Option<Volume>, ClientError> {
@@ -133,9 +186,16 @@ async fn inspect_volume(client: &Client, name: &str) -> Result<Option<Volume>, C
     }
 }
 
-async fn is_running(client: &Client, project: &str) -> Result<bool, ClientError> {
+async fn containers_of(client: &Client, project: &str, all: bool) -> Result<Vec<ContainerListEntry>, ClientError> {
     let filters = serde_json::json!({ "label": [format!("{}={project}", label::PROJECT)] });
-    let running: Vec<ContainerListEntry> =
-        client.get("/containers/json").query("filters", filters.to_string()).answer().await?;
-    Ok(!running.is_empty())
+    client.get("/containers/json").flag("all", all).query("filters", filters.to_string()).answer().await
+}
+
+async fn is_running(client: &Client, project: &str) -> Result<bool, ClientError> {
+    Ok(!containers_of(client, project, false).await?.is_empty())
+}
+
+/// Returns whether any of a project's containers has been started.
+async fn has_started(client: &Client, project: &str) -> Result<bool, ClientError> {
+    Ok(containers_of(client, project, true).await?.iter().any(|container| container.state != "created"))
 }

@@ -142,6 +142,7 @@ impl LoadedProject {
     }
 
     /// Starts the services that were running, and waits until they are healthy, unless one was not healthy before.
+    /// Their ports stay closed, so that no client writes what a failure would discard.
     pub async fn start(&self, context: &Context, containers: &[Container]) -> Result<(), Failure> {
         let was_failing = |container: &Container| {
             let state = &container.state;
@@ -149,8 +150,13 @@ impl LoadedProject {
                 || state.running && state.health.as_ref().is_some_and(|health| health.status == "unhealthy")
         };
         let wait = !containers.iter().any(was_failing);
-        let options = UpOptions { wait, ..self.options(containers, running_services(containers)) };
+        let options =
+            UpOptions { wait, withhold_ports: true, ..self.options(containers, running_services(containers)) };
         compose::apply(context, &self.args, "up", &self.project, options).await.map(drop)
+    }
+
+    pub async fn publish_ports(&self, context: &Context) -> Result<(), Failure> {
+        compose::publish_ports(context, &self.args, &self.project.name).await
     }
 
     /// Removes the project's containers and networks from Hoist.

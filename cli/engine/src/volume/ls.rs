@@ -34,6 +34,10 @@ const VOLUME_TABLE_ALL_NODES: ListLayout<'_> =
 /// Lists volumes.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
+    if args.deleted {
+        return super::deleted::list(cx, args).await;
+    }
+
     let (path, list) =
         if args.all_nodes { ("/hoist/v1/volumes", VOLUME_TABLE_ALL_NODES) } else { ("/volumes", VOLUME_TABLE) };
     let listed: VolumeList = cx.client.get(path).query_opt("filters", filters(&args.filters)?).answer().await?;

@@ -3,6 +3,8 @@
 pub mod archive;
 pub mod backup;
 pub mod create;
+pub mod deleted;
+pub mod forget;
 pub mod inspect;
 pub mod ls;
 pub mod prune;

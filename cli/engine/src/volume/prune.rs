@@ -11,9 +11,9 @@ use crate::prompt::confirm;
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     let question = if args.all {
-        "This will remove all volumes that no container uses."
+        "This will remove all volumes that no container uses, and those that were deleted, for good."
     } else {
-        "This will remove all volumes without a name that no container uses."
+        "This will remove all volumes without a name that no container uses, and those that were deleted, for good."
     };
     if !args.force && !confirm(cx, question)? {
         return Ok(Exit::OK);
@@ -32,6 +32,10 @@ pub async fn prune(cx: &Context, all: bool, filter: &[String]) -> Result<(String
     }
     let pruned: VolumePruneResponse =
         cx.client.post("/volumes/prune").query_opt("filters", filters(&filter)?).answer().await?;
+    for (volume, service) in &pruned.volumes_kept {
+        cx.printer.say(format!("Kept volume {volume}: it has the data of service {service}"));
+    }
+
     let deleted = pruned.volumes_deleted.unwrap_or_default();
     let text = if deleted.is_empty() { String::new() } else { format!("Deleted Volumes:\n{}\n\n", deleted.join("\n")) };
     Ok((text, pruned.space_reclaimed))

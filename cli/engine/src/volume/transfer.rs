@@ -24,7 +24,7 @@ pub(super) async fn follow(cx: &Context, title: &str, volume: &str, mut events: 
             Ok(Some(VolumeEvent::Progress(VolumeProgress { state, done, total }))) => {
                 board.set(&row, &row, &state, ProgressStatus::Working, (total > 0).then_some((done.min(total), total)));
             }
-            Ok(Some(VolumeEvent::Done { message })) => break Ok(message),
+            Ok(Some(VolumeEvent::Done { message, warnings })) => break Ok((message, warnings)),
             Ok(Some(VolumeEvent::Error { message })) => break Err(Failure::new(message)),
             Ok(None) | Err(_) => {
                 break Err(Failure::new("lost the connection to the leader before the outcome was known"));
@@ -35,6 +35,9 @@ pub(super) async fn follow(cx: &Context, title: &str, volume: &str, mut events: 
         if outcome.is_ok() { ("Done", ProgressStatus::Done) } else { ("Error", ProgressStatus::Failed) };
     board.set(&row, &row, state, status, None);
     board.finish();
-    cx.printer.line(outcome?)?;
+
+    let (message, warnings) = outcome?;
+    warnings.iter().for_each(|warning| cx.printer.warn(warning));
+    cx.printer.line(message)?;
     Ok(Exit::OK)
 }

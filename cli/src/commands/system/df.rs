@@ -66,8 +66,9 @@ fn rows(usage: &DiskUsage) -> Vec<ListRow> {
         row("Local Volumes", volumes.len(), volumes.iter().filter(in_use).count(), all_volumes, free_volumes),
         row("Build Cache", cache.len(), cache.iter().filter(|entry| entry.in_use).count(), cache_size, cache_free),
     ];
-    if !usage.replaced_volumes.is_empty() {
-        rows.push(row("Replaced Volumes", usage.replaced_volumes.len(), 0, usage.replaced_volumes.iter().sum(), 0));
+    for (kind, sizes) in [("Replaced Volumes", &usage.replaced_volumes), ("Deleted Volumes", &usage.deleted_volumes)] {
+        let bytes = sizes.iter().sum();
+        rows.extend((!sizes.is_empty()).then(|| row(kind, sizes.len(), 0, bytes, bytes)));
     }
     rows
 }

@@ -6,8 +6,8 @@ use hoist_convert::pre_start;
 use hoist_proto::{
     id::{NodeId, ServiceId},
     spec::{
-        ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, NodeState, ProjectEvent, Service, ServiceLifecycle,
-        TaskSpec,
+        ClusterNetwork, ClusterVolume, DataKind, DownOptions, ImageRemoval, Mount, NodeState, ProjectEvent, Service,
+        ServiceLifecycle, TaskSpec,
     },
 };
 use hoist_store::{RecordIndex, Tx};
@@ -18,7 +18,7 @@ use crate::control::{
     ControlApi, ControlError, EventStream,
     watch::{OperationFailure, OperationProgress, all_gone, out_of_reach},
 };
-use crate::{revisions, tasks::unreachable_hint};
+use crate::{claims, revisions, tasks::unreachable_hint};
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
 const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,6 +55,7 @@ impl ControlApi {
             .store
             .update(|tx| {
                 let going = mark(tx, name, &options)?;
+                give_up_lost_volumes(tx, &going)?;
                 revisions::forget_if_gone(tx, name)?;
                 watcher.record_baseline(tx, going.services.iter().cloned());
                 watcher.watch_resources(tx, name);
@@ -74,7 +75,7 @@ impl ControlApi {
         };
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
         for (resource, user) in going.shared.iter().cloned() {
-            let error = Some(format!("service {user} uses it"));
+            let error = Some(format!("{user} uses it"));
             let _ = events.send(ProjectEvent::Resource { resource, state: "Kept".into(), error }).await;
         }
         let acknowledged = watcher.watch_until(|tables, removed| {
@@ -108,10 +109,31 @@ impl ControlApi {
     }
 }
 
-/// Returns the name of a service that is not being removed and `uses` something.
+/// Ends the claims of removed nodes on the volumes that this `down` would have deleted or given up there.
+fn give_up_lost_volumes(tx: &mut Tx<'_>, going: &PendingRemovals) -> Result<(), ControlError> {
+    claims::record::end_lost(tx, |record, data| match data.kind {
+        DataKind::AnonymousVolume => going.services.contains(&record.claim.service),
+        DataKind::Volume => going.resources.contains(&format!("Volume {}", data.source)),
+        DataKind::Directory | DataKind::File => false,
+    })?;
+    Ok(())
+}
+
+/// Returns whether a volume's name can have come from a template, such as `data-{{.Task.Slot}}`.
+fn fills_in(name: &str, template: &str) -> bool {
+    let ends = template.split_once("{{").zip(template.rsplit_once("}}"));
+    ends.is_some_and(|((start, _), (_, end))| name.starts_with(start) && name.ends_with(end))
+}
+
+/// Names a service or a job that is not being removed and `uses` something.
 fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
     let mut staying = tx.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
-    staying.find(|service| uses(&service.spec.task)).map(|service| service.spec.name.clone())
+    let user = &staying.find(|service| uses(&service.spec.task))?.spec;
+
+    Some(match user.labels.get("hoist.job.number") {
+        Some(number) => format!("until \"hoist job rm {number}\", the container of that job"),
+        None => format!("service {}", user.name),
+    })
 }
 
 /// Marks the project's objects for removal, in one transaction.
@@ -185,7 +207,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     }
     let staying_volume = |id| staying.iter().any(|service| service.spec.task.volumes.contains(id));
     let is_in_use = |volume: &ClusterVolume| match (&options.volume_names, &options.volumes_in_use) {
-        (Some(names), _) if !volume.external => names.contains(&volume.spec.name),
+        (Some(names), _) if !volume.external => {
+            let mut templates =
+                volumes.iter().filter(|other| other.key == volume.key && names.contains(&other.spec.name));
+            names.contains(&volume.spec.name)
+                || templates.any(|template| fills_in(&volume.spec.name, &template.spec.name))
+        }
         (_, Some(keys)) => volume.key.as_ref().is_some_and(|key| keys.contains(key)),
         (_, None) => true,
     };
@@ -200,7 +227,10 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
             continue;
         }
         let resource = format!("Volume {}", volume.spec.name);
-        if let Some(user) = other_user(tx, |task| task.volumes.contains(&volume.id)) {
+        let mounts = |task: &TaskSpec| {
+            task.container.mounts.iter().filter_map(Mount::named_volume).any(|name| name == volume.spec.name)
+        };
+        if let Some(user) = other_user(tx, |task| task.volumes.contains(&volume.id) || mounts(task)) {
             going.shared.push((resource, user));
             continue;
         }

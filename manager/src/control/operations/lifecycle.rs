@@ -250,6 +250,9 @@ fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
     for task in over {
         tx.modify::<Task>(&task, |task| task.desired = TaskState::Shutdown)?;
     }
+    if service.spec.is_asleep() {
+        tx.modify::<Service>(&service.id, |service| service.spec.wake())?;
+    }
     // `up --no-deps` was meant for that start only.
     if service.spec.start_alone && tasks::can_await_dependencies(tx, service) {
         tx.modify::<Service>(&service.id, |service| service.spec.start_alone = false)?;

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Plan, ProjectEvent, Service, TaskImage, UpOptions, UpRequest},
+    spec::{Plan, ProjectEvent, Service, Task, TaskImage, TaskState, UpOptions, UpRequest},
 };
+use hoist_store::{StoreError, Tx};
 use tokio::sync::mpsc;
 
+use super::lifecycle::chosen;
 use crate::control::{
-    ControlApi, ControlError, EventStream, devices,
+    ControlApi, ControlError, EventStream, data_notices, devices,
     plan::{PreparedPlan, plan},
-    watch::{OperationFailure, ProgressWatcher, all_gone, all_up, ready},
+    watch::{OperationFailure, ProgressWatcher, all_gone, all_published, all_up, ready},
 };
-use crate::{jobs::replicas, revisions, tasks};
+use crate::{jobs::replicas, placement::checkpoints, revisions, tasks};
 
 impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
@@ -44,7 +46,7 @@ impl ControlApi {
         let mut watcher = self.watcher(events);
         let here = |id: &String| TaskImage { id: id.clone(), node: self.inner.node.clone() };
         let images = prepared.known.images.iter().map(|(name, id)| (name.clone(), here(id))).collect();
-        let planned: PreparedPlan = self
+        let (planned, old_notices): (PreparedPlan, _) = self
             .inner
             .store
             .update(|tx| {
@@ -55,15 +57,45 @@ impl ControlApi {
                     devices::check(tx, &service.spec, before)?;
                     replicas::check_service(tx, &service.spec, before)?;
                 }
+                let old_notices = data_notices::of_claims(tx, &planned.services);
                 revisions::begin(tx, name)?;
                 writes.write(tx)?;
+                set_trials(tx, &planned.services, prepared.options.withhold_ports)?;
                 revisions::record(tx, name, "up", &images)?;
                 watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
                 watcher.watch_resources(tx, name);
-                Ok::<_, ControlError>(planned)
+                Ok::<_, ControlError>((planned, old_notices))
             })
             .await?;
-        self.follow_plan(watcher, planned, &prepared.options, events).await
+
+        let services = planned.services.clone();
+        self.follow_plan(watcher, planned, &prepared.options, events).await?;
+
+        let notices = self.inner.store.view(|tables| data_notices::of_claims(tables, &services));
+        for message in notices.difference(&old_notices).cloned() {
+            let _ = events.send(ProjectEvent::Warning { message }).await;
+        }
+        Ok(())
+    }
+
+    /// Opens the ports that an `up` has withheld.
+    pub fn publish_ports(&self, name: &str) -> EventStream {
+        let name = name.to_owned();
+        self.request(|control, events| async move { control.run_publish_ports(&name, &events).await })
+    }
+
+    async fn run_publish_ports(&self, name: &str, events: &mpsc::Sender<ProjectEvent>) -> Result<(), OperationFailure> {
+        let mut watcher = self.watcher(events);
+        let update = self.inner.store.update(|tx| {
+            let services: Vec<ServiceId> =
+                chosen(tx, name, &[], &[])?.iter().map(|service| service.id.clone()).collect();
+            set_trials(tx, &services, false)?;
+            watcher.record_baseline(tx, services.iter().cloned());
+            Ok::<_, ControlError>(services)
+        });
+
+        let services = update.await?;
+        watcher.watch_until(|tables, _| all_published(tables, &services)).await
     }
 
     /// Removes the services that must be gone before the rest of a plan can start.
@@ -156,4 +188,16 @@ impl ControlApi {
         let services = self.inner.store.view(|tables| ready(tables, services));
         let _ = events.send(ProjectEvent::Ready { services }).await;
     }
+}
+
+/// Keeps the ports of the containers that are about to start closed, or opens those that an earlier request has kept closed.
+fn set_trials(tx: &mut Tx<'_>, services: &[ServiceId], withhold_ports: bool) -> Result<(), StoreError> {
+    let changes = |task: &Task| match withhold_ports {
+        true => !task.is_on_trial && task.status.state <= TaskState::Ready,
+        false => task.is_on_trial && !checkpoints::is_on_trial(tx, task),
+    };
+    let tasks = services.iter().flat_map(|id| tx.tasks_of(id));
+    let changed: Vec<_> = tasks.filter(|task| changes(task)).map(|task| task.id.clone()).collect();
+
+    changed.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.is_on_trial = withhold_ports))
 }

@@ -1,16 +1,20 @@
 //! Conflicts over container names and host ports, which only one service can have.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use hoist_proto::spec::{
-    DependencyCondition, NetworkMode, PortSpec, Protocol, ResourceKind, Service, ServiceLifecycle, ServiceMode,
-    ServiceSpec,
+    ContainerSpec, DependencyCondition, NetworkMode, PortSpec, Protocol, ResourceKind, Service, ServiceLifecycle,
+    ServiceMode, ServiceSpec,
 };
-use hoist_store::Tables;
+use hoist_store::{RecordIndex, Tables};
 
 use super::{PreparedPlan, ProjectPlanner};
-use crate::{control::ControlError, networks::is_cluster};
+use crate::{
+    control::ControlError,
+    networks::is_cluster,
+    tasks::{may_be_running, short_name},
+};
 
 /// Services by container name, host port and address, so that each is compared only with those that may conflict.
 #[derive(Default)]
@@ -88,6 +92,7 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
             clash(&one.key, &one.spec, other, publishes(&one.spec) && publishes(other) && !take_turns, &mut problems);
         }
     }
+    problems.extend(renamed_writer(planner));
     for name in planner.options.scale.keys() {
         if !desired.known.contains(name) {
             problems.push(format!("no such service: {name}"));
@@ -100,14 +105,54 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
 }
 
 impl PreparedPlan {
-    /// Returns the removed services whose container name, host port or address another one takes over, as after a renaming.
+    /// Returns the removed services whose container name, host port, address or data another one takes over, as after a
+    /// renaming.
     pub(crate) fn displaced(&self) -> Vec<&Service> {
         let (mut leaving, staying): (Vec<_>, Vec<_>) =
             self.writes.services.iter().partition(|service| service.spec.lifecycle == ServiceLifecycle::Removed);
         let staying = NameAndPortIndex::of(staying.into_iter().map(|service| &service.spec));
-        leaving.retain(|service| !staying.rivals(&service.spec).is_empty());
+        let hands_over_data = |old: &ServiceSpec| {
+            let mut new_mounts = staying.services.iter().flat_map(|spec| &spec.task.container.mounts);
+            new_mounts.any(|new| old.task.container.mounts.iter().any(|mount| mount.writes_same_data(new)))
+        };
+        leaving.retain(|service| !staying.rivals(&service.spec).is_empty() || hands_over_data(&service.spec));
         leaving
     }
+}
+
+/// Finds a new service that is an orphan under another name, and would write to its data beside it.
+fn renamed_writer(planner: &ProjectPlanner<'_>) -> Option<String> {
+    let (desired, tables) = (planner.desired, planner.tables);
+    if planner.options.remove_orphans || planner.options.no_start {
+        return None;
+    }
+
+    let is_running_orphan = |service: &&Arc<Service>| {
+        let is_orphan = service.spec.compose.as_ref().is_some_and(|origin| !desired.known.contains(&origin.service));
+        is_orphan && tables.tasks_of(&service.id).any(|task| may_be_running(tables, task))
+    };
+    for orphan in tables.services().by(RecordIndex::Project, &desired.project).filter(is_running_orphan) {
+        let old = &orphan.spec.task.container;
+        let is_same = |new: &ContainerSpec| {
+            let shares_data =
+                new.mounts.iter().any(|mount| old.mounts.iter().any(|other| mount.writes_same_data(other)));
+            shares_data
+                && (&new.image, &new.entrypoint, &new.command, &new.env)
+                    == (&old.image, &old.entrypoint, &old.command, &old.env)
+        };
+
+        let mut new_services =
+            desired.services.iter().filter(|wanted| tables.services().named(&wanted.spec.name).is_none());
+        if let Some(wanted) = new_services.find(|wanted| is_same(&wanted.spec.task.container)) {
+            return Some(format!(
+                "service {:?} would write to the data of service {:?}, which is no longer in the file but still runs; if you \
+                 have renamed it, add --remove-orphans",
+                wanted.key,
+                short_name(orphan)
+            ));
+        }
+    }
+    None
 }
 
 fn removed_service<'a>(planner: &'a ProjectPlanner<'_>) -> Option<&'a Service> {

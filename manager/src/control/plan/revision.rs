@@ -44,7 +44,7 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
     let known = PlanningFacts::default();
     let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: &known, planned };
     orphans(&mut planner);
-    planner.planned.writes.check_routes(tables)?;
+    planner.planned.check(tables)?;
     Ok(planner.planned)
 }
 

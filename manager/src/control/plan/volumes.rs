@@ -74,6 +74,9 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     removing: false,
                     // A volume that was created by hand is probably on the node that received this request.
                     nodes: planner.known.asked.iter().filter(|_| is_here).cloned().collect(),
+                    generations: BTreeMap::new(),
+                    vanished_from: None,
+                    replaced_on: Vec::new(),
                 };
                 let id = volume.id.clone();
                 if !wanted.external {

@@ -132,7 +132,7 @@ fn service_up(
     if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && running > wanted {
         return OperationProgress::Pending(format!("{name} has more containers than requested"));
     }
-    if tasks::is_changing_image(service) {
+    if tasks::is_changing_image(service) && wanted > 0 {
         pending = pending.or(Some(format!("the update of {name} may yet be undone")));
     }
     pending.map_or(OperationProgress::Done, OperationProgress::Pending)
@@ -193,6 +193,7 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
                 )),
             }
         }
+        TaskState::Running if awaits_ports(task) => publishing(task),
         TaskState::Running => match status.health {
             HealthState::Unhealthy if must_be_healthy => {
                 OperationProgress::Failed(format!("container {name}: {}", cause()))
@@ -256,6 +257,24 @@ fn waits(tables: &Tables, service: &Service, name: &str) -> OperationProgress {
         }
     }
     OperationProgress::Pending(format!("container {name} is about to start"))
+}
+
+fn awaits_ports(task: &Task) -> bool {
+    task.status.state == TaskState::Running && task.status.withholds_ports && !task.is_on_trial
+}
+
+fn publishing(task: &Task) -> OperationProgress {
+    match &task.status.error {
+        Some(error) => OperationProgress::Failed(format!("container {}: {error}", task.name)),
+        None => OperationProgress::Pending(format!("the ports of container {} are being published", task.name)),
+    }
+}
+
+/// Checks whether the ports that were withheld from the services' containers are open.
+pub(crate) fn all_published(tables: &Tables, services: &[ServiceId]) -> OperationProgress {
+    let mut tasks = services.iter().flat_map(|id| tables.tasks_of(id));
+    let waiting = tasks.find(|task| awaits_ports(task) && !is_lost(tables, task));
+    waiting.map_or(OperationProgress::Done, |task| publishing(task))
 }
 
 /// Checks whether all tasks of the services have stopped.

@@ -5,13 +5,16 @@ use std::{
 
 use hoist_proto::{
     id::NodeId,
-    spec::{Availability, Mount, Node, NodeState, Service, ServiceMode, ServiceSpec, Task, TaskState},
+    spec::{
+        Availability, Claim, ClaimOwner, ClaimReport, DataKind, Mount, Node, NodeState, Service, ServiceMode,
+        ServiceSpec, Task, TaskState, WrittenData,
+    },
 };
 use hoist_store::{StoreError, Tx};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    ProgressBroadcaster,
+    ProgressBroadcaster, claims,
     control::{ControlApi, NoImages},
     tasks::is_lost,
     testing::TestControlPlane,
@@ -62,6 +65,20 @@ fn waits(world: &TestControlPlane, service: &str) -> BTreeSet<String> {
 fn control(world: &TestControlPlane) -> ControlApi {
     let cancel = CancellationToken::new();
     ControlApi::new(world.store.clone(), ProgressBroadcaster::default(), NodeId::random(), Arc::new(NoImages), cancel)
+}
+
+/// Reports that the first slot of a service has written to `/data` on the node of its task.
+async fn claim(world: &TestControlPlane, service: &str, kind: DataKind, source: &str) {
+    let write = |tx: &mut Tx<'_>| {
+        let id = tx.services().named(service).unwrap().id.clone();
+        let node = tx.tasks_of(&id).find_map(|task| task.node.clone()).unwrap();
+        let data = vec![WrittenData { kind, source: source.into(), target: "/data".into(), is_shared: false }];
+
+        let owner = ClaimOwner { service_name: service.into(), slot: 1 };
+        let claim = Claim { owner, service: id, project: Some("demo".into()), data, earlier: Vec::new() };
+        claims::record::write_report(tx, &node, ClaimReport { changed: vec![claim], ..ClaimReport::default() })
+    };
+    world.store.update(write).await.unwrap();
 }
 
 async fn scale(world: &TestControlPlane, service: &str, replicas: u32) {
@@ -122,7 +139,13 @@ volumes: {data: {}, cache: {}}
     world.run().await;
     assert!(nodes(&world)["demo_cache"].is_disjoint(&cache), "{}", world.describe());
     assert!(!nodes(&world).contains_key("demo_db"), "{}", world.describe());
+
+    claim(&world, "demo_db", DataKind::Volume, "demo_data").await;
     control(&world).remove_node(db.first().unwrap().as_str(), true).await.unwrap();
+    world.run().await;
+    assert!(waits(&world, "demo_db").first().unwrap().contains("hoist volume forget demo_data"));
+
+    assert!(control(&world).forget_lost_data("demo_data", None).await.unwrap());
     world.run().await;
     assert!(nodes(&world)["demo_db"].is_disjoint(&db), "{}", world.describe());
 }
@@ -194,4 +217,25 @@ volumes: {shared: {driver_opts: {type: nfs, o: 'addr=10.0.0.9', device: ':/srv'}
     control(&world).remove_node(before["demo_db"].first().unwrap().as_str(), false).await.unwrap();
     world.run().await;
     assert!(nodes(&world)["demo_db"].is_disjoint(&before["demo_db"]), "{}", world.describe());
+}
+
+#[tokio::test]
+async fn a_container_stays_for_the_data_of_one_that_has_to_run_beside_it() {
+    let world = TestControlPlane::new(3).await;
+    world
+        .up("services: {vpn: {image: v}, app: {image: a, network_mode: 'service:vpn', volumes: ['/srv/app:/data']}}")
+        .await;
+    world.run().await;
+    claim(&world, "demo_app", DataKind::Directory, "/srv/app").await;
+    let before = nodes(&world);
+    let home = before["demo_app"].first().unwrap();
+
+    set(&world, home, |node| node.spec.availability = Availability::Drain).await;
+    world.run().await;
+    assert!(nodes(&world).is_empty(), "{}", world.describe());
+    assert!(waits(&world, "demo_vpn").first().unwrap().contains("directory /srv/app"));
+
+    set(&world, home, |node| node.spec.availability = Availability::Active).await;
+    world.run().await;
+    assert_eq!(nodes(&world), before);
 }

@@ -50,6 +50,7 @@ pub(crate) fn task(service: &Service) -> Task {
         checkpoint_on_stop: false,
         replaces: None,
         rejected_on: Vec::new(),
+        is_on_trial: false,
     }
 }
 

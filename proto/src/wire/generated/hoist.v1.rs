@@ -11,6 +11,9 @@ pub struct Inventory {
     /// JSON: the labels that say how a volume is moved and backed up, by its name.
     #[prost(bytes = "vec", tag = "3")]
     pub volume_settings: ::prost::alloc::vec::Vec<u8>,
+    /// JSON: the generations of the volumes that have been moved or restored, by name.
+    #[prost(bytes = "vec", tag = "4")]
+    pub volume_generations: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportInventoryRequest {
@@ -21,6 +24,20 @@ pub struct ReportInventoryRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportInventoryResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportClaimsRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// JSON of a ClaimReport.
+    #[prost(bytes = "vec", tag = "2")]
+    pub report: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportClaimsResponse {
+    /// Only for a report of all owners: the ids of the services that have claims on the node and no longer exist.
+    #[prost(string, repeated, tag = "1")]
+    pub removed_services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindVolumeRequest {
     #[prost(string, tag = "1")]
@@ -33,6 +50,9 @@ pub struct FindVolumeResponse {
     /// The nodes' names.
     #[prost(string, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If no node has it: the name of the one that had its data last, or nothing.
+    #[prost(string, tag = "2")]
+    pub lost_with: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListInUseRequest {
@@ -1022,6 +1042,31 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ReportInventory"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reports what services have written on the node. Returns when that is stored.
+        pub async fn report_claims(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportClaimsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportClaimsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/ReportClaims",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ReportClaims"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the other nodes that have a named volume.
         pub async fn find_volume(
             &mut self,
@@ -1226,6 +1271,14 @@ pub mod dispatcher_server {
             request: tonic::Request<super::ReportInventoryRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportInventoryResponse>,
+            tonic::Status,
+        >;
+        /// Reports what services have written on the node. Returns when that is stored.
+        async fn report_claims(
+            &self,
+            request: tonic::Request<super::ReportClaimsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportClaimsResponse>,
             tonic::Status,
         >;
         /// Returns the other nodes that have a named volume.
@@ -2075,6 +2128,51 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportInventorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/ReportClaims" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportClaimsSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::ReportClaimsRequest>
+                    for ReportClaimsSvc<T> {
+                        type Response = super::ReportClaimsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportClaimsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::report_claims(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportClaimsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

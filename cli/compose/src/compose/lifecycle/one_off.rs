@@ -60,7 +60,7 @@ pub async fn remove_resources(
         for name in listed.volumes.into_iter().map(|volume| volume.name) {
             let in_file = project.volumes.values().any(|one| one.name == name && !one.external);
             if in_file && !records.iter().flat_map(|records| &records.volumes).any(|one| one.spec.name == name) {
-                found.push((format!("Volume {name}"), format!("/volumes/{}", path_segment(&name))));
+                found.push((format!("Volume {name}"), format!("/volumes/{}?undoable=1", path_segment(&name))));
             }
         }
     }

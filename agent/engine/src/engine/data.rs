@@ -1,0 +1,55 @@
+//! The engine's calls that concern the data of services.
+
+use hoist_proto::spec::{Claim, ClaimHolders, ClaimOwner, DeletionCause, OtherWriter};
+use hoist_toolbox::blocking;
+
+use super::Engine;
+use crate::{Result, events::EventActor};
+
+impl Engine {
+    /// Returns a container's owner as a claim without data; `None` unless it exists and belongs to a service.
+    pub fn claimant(&self, name: &str) -> Option<Claim> {
+        self.inner.registry.find(name).ok()?.record().claimant()
+    }
+
+    pub fn has_container_of(&self, owner: &ClaimOwner) -> bool {
+        let handles = self.inner.registry.all();
+        handles.iter().any(|handle| handle.record().claimant().is_some_and(|claim| claim.owner == *owner))
+    }
+
+    /// Returns the claim that a container's start would record, if it would record one.
+    #[hoist_toolbox::boxed]
+    pub async fn intended_claim(&self, name: &str) -> Option<Claim> {
+        let record = self.inner.registry.find(name).ok()?.record();
+        self.inner.intended_claim(&record).await
+    }
+
+    /// Returns the containers of services that can write to one of this container's sources.
+    pub fn other_writers(&self, name: &str) -> Vec<OtherWriter> {
+        self.inner.registry.find(name).map(|handle| self.inner.other_writers(&handle.record())).unwrap_or_default()
+    }
+
+    /// Deletes a volume, and publishes that.
+    ///
+    /// # Errors
+    /// Those of [`hoist_volume::VolumeStore::delete`].
+    #[hoist_toolbox::boxed]
+    pub async fn delete_volume(&self, name: &str, cause: DeletionCause, holders: ClaimHolders) -> Result<()> {
+        let volumes = self.volumes().clone();
+        let id = name.to_owned();
+        blocking(move || volumes.delete(&id, cause, &holders)).await?;
+
+        let attributes = [("driver".to_owned(), "local".to_owned())].into();
+        self.inner.events.publish("volume", "destroy", EventActor { id: name.to_owned(), attributes });
+        Ok(())
+    }
+
+    /// Makes a container start without its published ports, or gives them to it.
+    ///
+    /// # Errors
+    /// `NoSuchContainer`, or if a port is taken.
+    #[hoist_toolbox::boxed]
+    pub async fn withhold_ports(&self, name: &str, withholds: bool) -> Result<()> {
+        self.inner.withhold_ports(&*self.inner.registry.find(name)?, withholds).await
+    }
+}

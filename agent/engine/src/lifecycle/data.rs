@@ -1,0 +1,122 @@
+//! The check before every start: the container finds the data that is claimed, and nothing unknown writes to it.
+
+use std::{cmp::Reverse, path::PathBuf, sync::Arc};
+
+use hoist_proto::spec::{Claim, Mount, MountKind, OtherWriter};
+use hoist_toolbox::blocking;
+use hoist_volume::PendingClaim;
+
+use crate::{Result, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
+
+/// Returns the container's volumes and paths of the host, with the names that anonymous volumes have got.
+fn sources(record: &ContainerRecord) -> Vec<Mount> {
+    let mounts = record.mounts.iter().map(|planned| &planned.mount);
+    mounts.filter(|mount| matches!(mount.kind, MountKind::Volume | MountKind::Bind)).cloned().collect()
+}
+
+impl ContainerRecord {
+    /// Returns the container's owner as a claim without data; `None` unless it belongs to a service.
+    pub(crate) fn claimant(&self) -> Option<Claim> {
+        Claim::of_container(&self.spec.labels)
+    }
+}
+
+impl EngineInner {
+    /// Refuses to start a container without data that was written before, or beside a writer that is not listed.
+    pub(super) async fn check_data(&self, record: &ContainerRecord) -> Result<()> {
+        let mounts = sources(record);
+        let claimant = record.claimant();
+        if mounts.is_empty() {
+            return Ok(());
+        }
+
+        if claimant.is_some() {
+            self.check_unlisted_writers(&self.written_paths(&mounts))?;
+        }
+
+        let volumes = self.options.volumes.clone();
+        Ok(blocking(move || volumes.check_claimed_data(claimant.as_ref(), &mounts)).await?)
+    }
+
+    fn written_paths(&self, mounts: &[Mount]) -> Vec<PathBuf> {
+        let path = |mount: &Mount| match (mount.kind, mount.written_source()?) {
+            (MountKind::Volume, name) => Some(self.options.volumes.inspect(name).ok()?.mountpoint),
+            (_, path) => Some(path.into()),
+        };
+        mounts.iter().filter_map(path).collect()
+    }
+
+    /// Records what a container is about to write to. Its sources exist by now.
+    pub(super) async fn record_claim(&self, record: &ContainerRecord) -> Option<PendingClaim> {
+        let (claimant, mounts) = self.claim_to_examine(record)?;
+        let volumes = self.options.volumes.clone();
+        Some(blocking(move || volumes.record_claim(claimant, &mounts)).await)
+    }
+
+    /// Returns the claim that a container's start would record, if it would record one.
+    pub(crate) async fn intended_claim(&self, record: &ContainerRecord) -> Option<Claim> {
+        let (claimant, mounts) = self.claim_to_examine(record)?;
+        let volumes = self.options.volumes.clone();
+        Some(blocking(move || volumes.intended_claim(claimant, &mounts)).await).filter(|claim| !claim.is_empty())
+    }
+
+    /// Returns a container's owner and sources, unless it plainly has nothing to do with data.
+    fn claim_to_examine(&self, record: &ContainerRecord) -> Option<(Claim, Vec<Mount>)> {
+        let claimant = record.claimant()?;
+        let mounts = sources(record);
+
+        let may_write = mounts.iter().any(|mount| mount.written_source().is_some());
+        (may_write || self.options.volumes.claim_of(&claimant.owner).is_some()).then_some((claimant, mounts))
+    }
+
+    /// Returns the containers of services that can write to one of this container's sources.
+    pub(crate) fn other_writers(&self, record: &ContainerRecord) -> Vec<OtherWriter> {
+        let own = sources(record);
+        if own.iter().all(|mount| mount.written_source().is_none()) {
+            return Vec::new();
+        }
+
+        let mut writers = Vec::new();
+        for handle in self.registry.all().into_iter().filter(|handle| handle.id != record.id) {
+            let other = handle.record();
+            let status = handle.status();
+            let is_alive = status.is_up() || status == ContainerStatus::Restarting;
+            let shares = |theirs: &Mount| own.iter().any(|mount| mount.writes_same_data(theirs));
+
+            if is_alive
+                && other.mounts.iter().any(|planned| shares(&planned.mount))
+                && let Some(claimant) = other.claimant()
+            {
+                writers.push(OtherWriter { id: other.id.clone(), name: other.name.clone(), claimant });
+            }
+        }
+        writers
+    }
+
+    /// Gives claims to the containers that an earlier release has started. Later, it does so only for those that run, whose
+    /// claims a full disk may have lost.
+    pub(super) fn adopt_claims(self: &Arc<Self>) {
+        let volumes = self.options.volumes.clone();
+        let is_first_time = !volumes.has_adopted_containers();
+
+        let mut containers = Vec::new();
+        for handle in self.registry.all() {
+            let is_up = handle.status().is_up();
+            let started = handle.cell().state.started_at.filter(|_| is_up || is_first_time);
+            containers.extend(started.map(|at| (Reverse((is_up, at)), handle.record())));
+        }
+        containers.sort_by_key(|(order, _)| *order);
+
+        // A network file system that hangs must not keep the daemon from starting.
+        std::thread::spawn(move || {
+            for (_, record) in containers {
+                if let Some(claimant) = record.claimant().filter(|claim| volumes.claim_of(&claim.owner).is_none()) {
+                    volumes.record_claim(claimant, &sources(&record)).keep();
+                }
+            }
+            if is_first_time && let Err(error) = volumes.note_adopted_containers() {
+                tracing::warn!(%error, "cannot note that the containers have their claims");
+            }
+        });
+    }
+}

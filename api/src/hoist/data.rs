@@ -1,0 +1,234 @@
+//! The data of services: where it is, and the orders that give it up.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::{
+    Json,
+    extract::{Path, State as With},
+    http::StatusCode,
+};
+use futures_util::future::join_all;
+use hoist_proto::{
+    id::{NodeId, ServiceId},
+    protocol::Protocol,
+    spec::{
+        Claim, ClaimHolders, DataFinding, DataKind, DataState, DataSummary, DeletionCause, ForgetRequest, Node,
+        NodeData, NodeState, VolumeStep, VolumeStepError,
+    },
+};
+use hoist_toolbox::{blocking, chain};
+use hoist_volume::Absence;
+use serde::de::DeserializeOwned;
+
+use super::{node_reports::is_own, volume_steps::take_step};
+use crate::{ApiState, body::JsonBody, error::ApiError, params::QueryParams};
+
+/// A node whose disk hangs must not keep the others from being heard.
+const NODE_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the nodes that can be asked about their claims and their trash.
+pub(super) fn reachable_nodes(state: &ApiState) -> Result<Vec<Node>, ApiError> {
+    let mut nodes = state.control()?.nodes();
+    nodes.retain(|node| {
+        is_own(state, node) || node.status.state == NodeState::Ready && node.description.protocol >= Protocol::CLAIMS
+    });
+    Ok(nodes)
+}
+
+pub(super) async fn ask_node<T: DeserializeOwned>(
+    state: &ApiState,
+    node: &Node,
+    step: VolumeStep,
+) -> Result<T, VolumeStepError> {
+    let answer = tokio::time::timeout(NODE_ANSWER_TIMEOUT, take_step(state, &node.id, step)).await;
+    let why = || format!("it has not answered within {} seconds", NODE_ANSWER_TIMEOUT.as_secs());
+    answer.unwrap_or_else(|_| Err(VolumeStepError::NoAnswer { node: node.display_name().to_owned(), why: why() }))
+}
+
+/// `GET /hoist/v1/projects/{name}/data`
+pub async fn of_project(
+    With(state): With<ApiState>,
+    Path(name): Path<String>,
+    params: QueryParams,
+) -> Result<Json<Vec<DataSummary>>, ApiError> {
+    let control = state.control()?;
+    let mut all = control.project_data(&name);
+    if all.is_empty() {
+        control.project(&name)?;
+    }
+
+    if params.flag("size") {
+        measure_data(&state, &mut all).await;
+    }
+    Ok(Json(all))
+}
+
+/// Asks the nodes whether the data is there, and how large it is. That of a node that does not answer stays without a size.
+#[hoist_toolbox::boxed]
+pub async fn measure_data(state: &ApiState, all: &mut [DataSummary]) {
+    let mut sources: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
+    for one in all.iter() {
+        sources.entry(one.node.clone()).or_default().push(one.data.source.clone());
+    }
+
+    let nodes = reachable_nodes(state).unwrap_or_default();
+    let requests = nodes.iter().filter_map(|node| {
+        let step = VolumeStep::MeasureData { sources: sources.remove(&node.id)? };
+        Some(async move { (&node.id, ask_node::<BTreeMap<String, DataFinding>>(state, node, step).await) })
+    });
+    let answers: BTreeMap<_, _> = join_all(requests.collect::<Vec<_>>()).await.into_iter().collect();
+
+    for one in all {
+        match answers.get(&one.node).and_then(|answer| answer.as_ref().ok()?.get(&one.data.source)) {
+            Some(DataFinding::Missing) => one.state = DataState::Missing,
+            Some(DataFinding::Present(size)) => one.size = *size,
+            None => {}
+        }
+    }
+}
+
+/// `GET /hoist/v1/nodes/{id}/data`
+pub async fn of_node(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<NodeData>, ApiError> {
+    let control = state.control()?;
+    Ok(Json(control.node_data(&control.node(&name)?.id)))
+}
+
+/// `GET /hoist/v1/node/claims`: this node's own record, which needs no manager.
+pub async fn own_claims(With(state): With<ApiState>) -> Json<Vec<Claim>> {
+    Json(state.engine.volumes().claims())
+}
+
+/// `POST /hoist/v1/data/forget`: lets services start without data that is missing. It deletes nothing.
+pub async fn forget(
+    With(state): With<ApiState>,
+    JsonBody(request): JsonBody<ForgetRequest>,
+) -> Result<StatusCode, ApiError> {
+    let control = state.control()?;
+    let source = &request.source;
+    let mut claimed = control.data_named(source);
+
+    // A node that was removed is known only to its claims.
+    let node = match &request.node {
+        Some(name) => Some(match claimed.iter().find(|one| one.node_name == *name) {
+            Some(one) => one.node.clone(),
+            None => control.node(name)?.id,
+        }),
+        None => None,
+    };
+    claimed.sort_by_key(|one| Some(&one.node) != node.as_ref());
+
+    let mut nodes = reachable_nodes(&state)?;
+    nodes.retain(|other| node.as_ref().is_none_or(|node| other.id == *node));
+    let step = VolumeStep::ForgetData { source: source.clone(), even_if_present: node.is_some() };
+    let answers = join_all(nodes.iter().map(|node| ask_node::<bool>(&state, node, step.clone()))).await;
+
+    let was_lost = control.forget_lost_data(source, node.as_ref()).await?;
+    if was_lost || answers.iter().any(|answer| matches!(answer, Ok(true))) {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    match answers.into_iter().find_map(Result::err) {
+        Some(error) => Err(ApiError::unavailable(chain(&error))),
+        None => Err(why_not_forgotten(source, &claimed)),
+    }
+}
+
+fn why_not_forgotten(source: &str, claimed: &[DataSummary]) -> ApiError {
+    let down = claimed.iter().find(|one| one.state == DataState::NodeDown);
+    let Some(DataSummary { data, node_name, state, .. }) = down.or(claimed.first()) else {
+        return ApiError::not_found(format!(
+            "no service has written to {source}; \"hoist compose data\" lists what has been"
+        ));
+    };
+
+    ApiError::conflict(match (state, data.kind) {
+        (DataState::NodeDown, _) => format!(
+            "{data} is on node {node_name}, which is down; if it never comes back, run \"hoist node rm {node_name}\" first"
+        ),
+        (_, DataKind::Volume) => {
+            format!("{data} is not missing on node {node_name}; \"hoist volume rm {source}\" there deletes it")
+        }
+        _ => format!("{data} is not missing on node {node_name}; to leave it behind there, add --node {node_name}"),
+    })
+}
+
+/// Takes [`VolumeStep::ForgetData`] on this node.
+pub(super) async fn forget_here(state: &ApiState, source: String, even_if_present: bool) -> bool {
+    let volumes = state.engine.volumes().clone();
+    let ended = blocking(move || {
+        volumes.end_claims("a user has given it up", |claim, data| {
+            // A named volume that exists would still tie its services to this node.
+            let is_forced = even_if_present && data.kind != DataKind::Volume;
+            data.is_named(&source) && (is_forced || volumes.absence(&claim.owner, data).is_some())
+        })
+    });
+    !ended.await.is_empty()
+}
+
+/// Gives up the anonymous volumes of a project's removed services, whose next containers get new ones, as with Compose.
+pub(super) async fn release_anonymous_volumes(state: &ApiState, project: &str, deletes: bool) {
+    let Ok(control) = state.control() else { return };
+    let mut abandoned = control.abandoned_anonymous_volumes(project);
+    if abandoned.is_empty() {
+        return;
+    }
+
+    let nodes = reachable_nodes(state).unwrap_or_default();
+    let requests = nodes.iter().filter_map(|node| {
+        let step = VolumeStep::ReleaseAnonymous { services: abandoned.remove(&node.id)?, deletes };
+        Some(ask_node::<()>(state, node, step))
+    });
+    for error in join_all(requests.collect::<Vec<_>>()).await.into_iter().filter_map(Result::err) {
+        tracing::warn!(project, error = chain(&error), "anonymous volumes stay with their services");
+    }
+}
+
+/// Takes [`VolumeStep::ReleaseAnonymous`] on this node.
+pub(super) async fn release_here(state: &ApiState, services: Vec<ServiceId>, deletes: bool) {
+    let volumes = state.engine.volumes().clone();
+    let mut claims = volumes.claims();
+    claims.retain(|claim| services.contains(&claim.service));
+
+    let anonymous = claims.iter().flat_map(Claim::all_data).filter(|data| data.kind == DataKind::AnonymousVolume);
+    let doomed: Vec<String> = anonymous.filter(|_| deletes).map(|data| data.source.clone()).collect();
+    for name in doomed {
+        if let Err(error) = state.engine.delete_volume(&name, DeletionCause::Down, ClaimHolders::none()).await {
+            tracing::info!(volume = name, error = chain(&error), "keeping an anonymous volume");
+        }
+    }
+
+    blocking(move || {
+        volumes.end_claims("its service was removed", |claim, data| {
+            data.kind == DataKind::AnonymousVolume && services.contains(&claim.service)
+        })
+    })
+    .await;
+}
+
+fn is_only_machine(state: &ApiState) -> bool {
+    state.member.control().is_some_and(|control| control.store().view(|tables| tables.nodes().len() <= 1))
+}
+
+/// Lets a project's services start without the paths that a developer has deleted, which is a usual way to start afresh.
+/// Only a user's command on a single machine counts as that. Returns a notice for each path.
+pub(super) async fn accept_deleted_paths(state: &ApiState, project: String) -> Vec<String> {
+    let is_chosen = move |claim: &Claim| claim.project.as_ref() == Some(&project);
+    let volumes = state.engine.volumes().clone();
+    let has_path = |claim: &Claim| is_chosen(claim) && claim.all_data().any(|data| !data.kind.is_volume());
+    if !volumes.claims().iter().any(has_path) || !is_only_machine(state) {
+        return Vec::new();
+    }
+
+    let mut ended = blocking(move || {
+        volumes.end_claims("a user has deleted it", |claim, data| {
+            is_chosen(claim) && volumes.absence(&claim.owner, data) == Some(Absence::Deleted)
+        })
+    })
+    .await;
+
+    // After `down`, it goes without saying.
+    ended.retain(|(owner, _)| state.engine.has_container_of(owner));
+    let notices = ended
+        .iter()
+        .map(|(owner, data)| format!("{data} was deleted; service {} starts without its data", owner.service_name));
+    notices.collect()
+}

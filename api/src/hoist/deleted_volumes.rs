@@ -1,0 +1,152 @@
+//! `/hoist/v1/deleted-volumes`: the trash of all nodes, or on a worker its own.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, State as With},
+};
+use futures_util::future::join_all;
+use hoist_engine::EventActor;
+use hoist_manager::control::ControlApi;
+use hoist_proto::spec::{DeletedVolume, DeletedVolumeList, DeletionCause, Node, VolumeStep};
+use hoist_toolbox::{blocking, chain};
+
+use super::data::{ask_node, reachable_nodes};
+use crate::{ApiState, docker::volumes::with_volumes, error::ApiError, params::QueryParams};
+
+/// How often a trash that is not empty is compared with the disk's free space.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(600);
+/// The copies that one `down --volumes` has deleted on several nodes are at most this far apart.
+const ONE_DELETION_SECONDS: i64 = 60;
+const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Keeps this node's trash within its limits, until the daemon stops.
+pub fn sweep_deleted_volumes(state: &ApiState) {
+    let store = state.engine.volumes().clone();
+    let sweep = async move {
+        loop {
+            let sweeping = store.clone();
+            match blocking(move || sweeping.sweep_trash()).await {
+                Ok(true) => tokio::time::sleep(SWEEP_INTERVAL).await,
+                Ok(false) => store.trash_filled().await,
+                Err(error) => {
+                    tracing::warn!(error = chain(&error), "cannot drop deleted volumes");
+                    tokio::time::sleep(SWEEP_RETRY_DELAY).await;
+                }
+            }
+        }
+    };
+    state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(sweep));
+}
+
+/// What the nodes have in their trash, the latest first.
+struct ClusterTrash {
+    volumes: Vec<(Node, DeletedVolume)>,
+    warnings: Vec<String>,
+}
+
+impl ClusterTrash {
+    async fn read(state: &ApiState, control: &ControlApi) -> Result<Self, ApiError> {
+        let nodes = reachable_nodes(state)?;
+        let answers = nodes.iter().map(|node| ask_node::<Vec<DeletedVolume>>(state, node, VolumeStep::ListDeleted));
+        let answers = join_all(answers).await;
+
+        let mut absent = control.nodes();
+        absent.retain(|node| nodes.iter().all(|asked| asked.id != node.id));
+        let warning =
+            |node: &Node| format!("node {} was not asked: it is down, or runs an older version", node.display_name());
+        let mut trash = Self { volumes: Vec::new(), warnings: absent.iter().map(warning).collect() };
+
+        for (node, answer) in nodes.iter().zip(answers) {
+            match answer {
+                Ok(volumes) => trash.volumes.extend(volumes.into_iter().map(|volume| (node.clone(), volume))),
+                Err(error) => trash.warnings.push(chain(&error)),
+            }
+        }
+        trash.volumes.sort_by_key(|(_, volume)| std::cmp::Reverse(volume.deleted));
+        Ok(trash)
+    }
+
+    /// Returns the latest volume with this name or id, and then the copies that other nodes have deleted with it.
+    fn latest(self, wanted: &str) -> Vec<(Node, DeletedVolume)> {
+        let mut found: Vec<(Node, DeletedVolume)> = Vec::new();
+        for (node, volume) in self.volumes.into_iter().filter(|(_, volume)| volume.is_named(wanted)) {
+            let belongs = found.first().is_none_or(|(_, first)| {
+                [first.cause, volume.cause] == [DeletionCause::Down; 2]
+                    && first.deleted.as_second() - volume.deleted.as_second() <= ONE_DELETION_SECONDS
+            });
+            if belongs && found.iter().all(|(other, _)| other.id != node.id) {
+                found.push((node, volume));
+            }
+        }
+        found
+    }
+}
+
+/// `GET /hoist/v1/deleted-volumes`
+pub async fn list(With(state): With<ApiState>) -> Result<Json<DeletedVolumeList>, ApiError> {
+    let Some(control) = state.member.control() else {
+        let volumes = with_volumes(&state, |store| Ok(store.deleted())).await?;
+        return Ok(Json(DeletedVolumeList { volumes, warnings: Vec::new() }));
+    };
+
+    let ClusterTrash { volumes, warnings } = ClusterTrash::read(&state, &control).await?;
+    let with_node = |(node, volume): (Node, _)| DeletedVolume { node_name: node.display_name().to_owned(), ..volume };
+    Ok(Json(DeletedVolumeList { volumes: volumes.into_iter().map(with_node).collect(), warnings }))
+}
+
+/// `POST /hoist/v1/deleted-volumes/{name}/undelete?as=NAME`: returns the name that the volume has now.
+pub async fn undelete(
+    With(state): With<ApiState>,
+    Path(wanted): Path<String>,
+    params: QueryParams,
+) -> Result<Json<String>, ApiError> {
+    let new_name = params.text("as").map(str::to_owned);
+    let Some(control) = state.member.control() else { return Ok(Json(undelete_here(&state, wanted, new_name).await?)) };
+
+    let mut copies = ClusterTrash::read(&state, &control).await?.latest(&wanted);
+    let Some((_, latest)) = copies.first() else { return Err(hoist_volume::Error::NotDeleted(wanted).into()) };
+    let name = new_name.clone().unwrap_or_else(|| latest.name.clone());
+    let is_anonymous = latest.is_anonymous && new_name.is_none();
+    let is_taken = control.node_of_volume(&name).is_some() || is_anonymous && !control.data_named(&name).is_empty();
+    if state.member.is_active() && is_taken {
+        return Err(hoist_volume::Error::NameTaken(name).into());
+    }
+    if new_name.is_some() {
+        copies.truncate(1);
+    }
+
+    // An `up` that follows at once has to know where the data is.
+    for (node, volume) in copies.into_iter().rev() {
+        let step = VolumeStep::Undelete { id: volume.id, new_name: new_name.clone() };
+        ask_node::<String>(&state, &node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
+        if !is_anonymous {
+            control.note_restored_volume(&name, &node.id, 0).await?;
+        }
+    }
+    if is_anonymous {
+        let _ = tokio::time::timeout(CLAIM_TIMEOUT, wait_for_claim(&control, &name)).await;
+    }
+    Ok(Json(name))
+}
+
+async fn wait_for_claim(control: &ControlApi, volume: &str) {
+    while control.data_named(volume).is_empty() {
+        tokio::time::sleep(CLAIM_POLL_INTERVAL).await;
+    }
+}
+
+pub(super) async fn undelete_here(
+    state: &ApiState,
+    wanted: String,
+    new_name: Option<String>,
+) -> Result<String, ApiError> {
+    let volume = with_volumes(state, move |store| store.undelete(&wanted, new_name.as_deref())).await?;
+
+    let attributes = [("driver".to_owned(), volume.driver)].into();
+    state.engine.events().publish("volume", "create", EventActor { id: volume.name.clone(), attributes });
+    Ok(volume.name)
+}

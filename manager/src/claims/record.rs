@@ -1,0 +1,181 @@
+//! Keeps the records of claims the same as the nodes' own.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use hoist_proto::{
+    id::{ClaimId, NodeId, ServiceId},
+    spec::{
+        Claim, ClaimOwner, ClaimReport, ClaimStanding, ClusterClaim, DataKind, RecordMeta, Task, TaskState, WrittenData,
+    },
+};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
+
+use super::{is_current, of_owner, on_node};
+
+fn all_on(tables: &Tables, node: &NodeId) -> Vec<Arc<ClusterClaim>> {
+    tables.claims().by(RecordIndex::Node, node.as_str()).cloned().collect()
+}
+
+/// Writes a node's report. If that names all its owners, returns the services among them that no longer exist.
+pub(crate) fn write_report(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    report: ClaimReport,
+) -> Result<BTreeSet<ServiceId>, StoreError> {
+    for claim in report.changed {
+        write_claim(tx, node, claim)?;
+    }
+    for owner in &report.ended {
+        if let Some(record) = on_node(tx, owner, node).cloned() {
+            tx.remove::<ClusterClaim>(&record.id)?;
+        }
+    }
+
+    let Some(owners) = report.all_owners else { return Ok(BTreeSet::new()) };
+    let owners: BTreeSet<ClaimOwner> = owners.into_iter().collect();
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        all_on(tx, node).into_iter().partition(|record| owners.contains(&record.claim.owner));
+    for record in unknown {
+        tracing::info!(owner = record.name, %node, "the node does not have a claim that was recorded for it");
+        drop_unknown(tx, &record)?;
+    }
+
+    let services = known.iter().map(|record| record.claim.service.clone());
+    Ok(services.filter(|service| tx.services().get(service).is_none()).collect())
+}
+
+/// Handles a claim that its node does not have. Anonymous volumes that a task has had there may have moved since, which
+/// only the claims can tell.
+fn drop_unknown(tx: &mut Tx<'_>, record: &ClusterClaim) -> Result<(), StoreError> {
+    let owner = &record.claim.owner;
+    let mut vanished = ClusterClaim { standing: ClaimStanding::Vanished, ..record.clone() };
+    vanished.claim.retain(|data| data.kind == DataKind::AnonymousVolume);
+
+    let has_run = tx.tasks_of(&record.claim.service).any(|task| {
+        let was_started = task.status.state == TaskState::Running || task.status.running_since.is_some();
+        was_started && task.slot == owner.slot && task.node.as_ref() == Some(&record.node)
+    });
+    if !has_run || owner.slot == 0 || !is_current(record) || vanished.claim.data.is_empty() {
+        return tx.remove::<ClusterClaim>(&record.id);
+    }
+
+    let mut others = of_owner(tx, owner).into_iter().filter(|other| other.node != record.node);
+    let heir = others.find(|other| shares_data(&other.claim, &vanished.claim)).map(|other| other.node.clone());
+    tx.put(vanished)?;
+    heir.map_or(Ok(()), |node| make_current(tx, owner, &node))
+}
+
+fn shares_data(one: &Claim, other: &Claim) -> bool {
+    one.all_data().any(|data| other.all_data().any(|theirs| theirs.source == data.source))
+}
+
+fn write_claim(tx: &mut Tx<'_>, node: &NodeId, claim: Claim) -> Result<(), StoreError> {
+    let Some(node_name) = tx.nodes().get(node).map(|node| node.display_name().to_owned()) else { return Ok(()) };
+    let owner = claim.owner.clone();
+    let has_rival = of_owner(tx, &owner).iter().any(|other| other.node != *node && is_current(other));
+    let was_missed =
+        |other: &&Arc<ClusterClaim>| other.standing == ClaimStanding::Vanished && shares_data(&other.claim, &claim);
+    let counts = owner.slot == 0 || has_arrived(tx, node, &claim) || of_owner(tx, &owner).iter().any(was_missed);
+
+    match on_node(tx, &owner, node).cloned() {
+        Some(known) if known.claim == claim && known.node_name == node_name => {}
+        Some(known) => tx.put(ClusterClaim { claim, node_name, ..(*known).clone() })?,
+        None => tx.put(ClusterClaim {
+            id: ClaimId::random(),
+            meta: RecordMeta::default(),
+            name: owner.to_string(),
+            node: node.clone(),
+            node_name,
+            standing: if counts || !has_rival { ClaimStanding::Current } else { ClaimStanding::LeftBehind },
+            claim,
+        })?,
+    }
+
+    if counts { make_current(tx, &owner, node) } else { Ok(()) }
+}
+
+/// Returns whether an owner belongs on a node now, because its task or its volume has been sent there. Otherwise its claim
+/// there is from an earlier stay.
+fn has_arrived(tables: &Tables, node: &NodeId, claim: &Claim) -> bool {
+    let has_task = tables.active_tasks_on(node).any(|task| {
+        task.slot == claim.owner.slot && task.service == claim.service && task.desired <= TaskState::Running
+    });
+    let is_only_here = |data: &WrittenData| {
+        let mut moves = tables.automation().into_iter().flat_map(|automation| automation.moves.values());
+        let record = tables.volumes().named(&data.source);
+        moves.any(|moving| moving.to == *node && moving.volumes.contains(&data.source))
+            || record.is_some_and(|volume| volume.nodes == [node.clone()] && volume.generations.contains_key(node))
+    };
+
+    has_task || claim.data.iter().any(is_only_here)
+}
+
+/// Makes an owner's claim on a node the one that counts, if it has one there.
+fn make_current(tx: &mut Tx<'_>, owner: &ClaimOwner, node: &NodeId) -> Result<(), StoreError> {
+    let records: Vec<Arc<ClusterClaim>> = of_owner(tx, owner).into_iter().cloned().collect();
+    if owner.slot == 0 || records.iter().all(|record| record.node != *node) {
+        return Ok(());
+    }
+
+    for record in records {
+        let standing = if record.node == *node { ClaimStanding::Current } else { ClaimStanding::LeftBehind };
+        if record.node != *node && is_lost(tx, &record) {
+            tx.remove::<ClusterClaim>(&record.id)?;
+        } else if record.standing != standing {
+            tracing::info!(owner = record.name, node = record.node_name, ?standing, "a slot has changed its node");
+            tx.modify::<ClusterClaim>(&record.id, |record| record.standing = standing)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether no node keeps a claim up to date.
+fn is_lost(tables: &Tables, record: &ClusterClaim) -> bool {
+    record.standing == ClaimStanding::Vanished || tables.nodes().get(&record.node).is_none()
+}
+
+/// Records that a task was given a node. If its slot has been there before, the node has nothing new to report.
+pub(crate) fn note_placement(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Result<(), StoreError> {
+    if tx.claims().is_empty() {
+        return Ok(());
+    }
+    make_current(tx, &ClaimOwner::of(task), node)
+}
+
+/// Gives a machine that has joined again the claims of its former node.
+pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), StoreError> {
+    let records = all_on(tx, former);
+    records.iter().try_for_each(|record| tx.modify::<ClusterClaim>(&record.id, |record| record.node = node.clone()))
+}
+
+/// Drops the claims of a removed node for which nothing would wait.
+pub(crate) fn note_node_removal(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
+    let mut records = all_on(tx, node);
+    records.retain(|record| record.claim.owner.slot == 0 || !is_current(record));
+    records.iter().try_for_each(|record| tx.remove::<ClusterClaim>(&record.id))
+}
+
+/// Ends claims on data that is lost, which no node can do. Returns whether there were any.
+pub(crate) fn end_lost(
+    tx: &mut Tx<'_>,
+    is_given_up: impl Fn(&ClusterClaim, &WrittenData) -> bool,
+) -> Result<bool, StoreError> {
+    let lost: Vec<_> = tx.claims().iter().filter(|record| is_lost(tx, record)).cloned().collect();
+    let mut has_ended_any = false;
+
+    for record in lost {
+        let mut rest = (*record).clone();
+        rest.claim.retain(|data| !is_given_up(&record, data));
+        if rest.claim.is_empty() {
+            tx.remove::<ClusterClaim>(&record.id)?;
+        } else if rest != *record {
+            tx.put(rest)?;
+        }
+
+        for data in record.claim.all_data().filter(|data| is_given_up(&record, data)) {
+            tracing::info!(owner = record.name, source = data.source, "lost data was given up");
+            has_ended_any = true;
+        }
+    }
+    Ok(has_ended_any)
+}

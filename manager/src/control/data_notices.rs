@@ -1,0 +1,135 @@
+//! What users are told about the data of the services that they deploy.
+
+use std::{collections::BTreeSet, path::Path};
+
+use hoist_proto::{
+    id::ServiceId,
+    spec::{
+        BackupPolicy, ClaimScope, ClusterClaim, DataKind, Mount, MountKind, Service, ServiceLifecycle, ServiceMode,
+        ServiceSpec, TaskState, UpdateOrder, VolumePolicy, WrittenData,
+    },
+};
+use hoist_store::Tables;
+
+use crate::{claims, tasks};
+
+/// Returns the warnings about a service's new definition, before its tasks are replaced.
+pub(super) fn of_change(tables: &Tables, service: &Service) -> Vec<String> {
+    if service.spec.lifecycle == ServiceLifecycle::Removed {
+        return Vec::new();
+    }
+    [stops_first(tables, service), leaves_data_behind(tables, &service.spec)].into_iter().flatten().collect()
+}
+
+fn stops_first(tables: &Tables, service: &Service) -> Option<String> {
+    if tasks::update_config(service).order != UpdateOrder::StartFirst {
+        return None;
+    }
+
+    let mut outdated = tables.tasks_of(&service.id).filter(|task| task.spec_hash != service.spec_hash);
+    let why = outdated.find_map(|task| {
+        tasks::why_stops_first(tables, service, task).filter(|_| task.status.state == TaskState::Running)
+    })?;
+    Some(format!("service {} is updated with stop-first, because {why}", service.spec.name))
+}
+
+/// Only for `service create` and `stack deploy`, which do as Swarm does.
+fn leaves_data_behind(tables: &Tables, spec: &ServiceSpec) -> Option<String> {
+    let may_move = tables.nodes().len() > 1 && matches!(spec.mode, ServiceMode::Replicated { .. });
+    if !may_move || ClaimScope::of_service(spec) != ClaimScope::NamedVolumes {
+        return None;
+    }
+
+    let is_local = |mount: &&Mount| match mount.kind {
+        MountKind::Bind => mount.written_source().is_some(),
+        MountKind::Volume => !mount.read_only && mount.named_volume().is_none(),
+        _ => false,
+    };
+    let declared = spec.task.container.mounts.iter().filter(is_local).map(|mount| &mount.target);
+    let mut claimed = claims::of_service(tables, &spec.name).flat_map(|record| &record.claim.data).peekable();
+
+    // Its node knows better, once it has run.
+    let target = match claimed.peek() {
+        Some(_) => &claimed.find(|data| !data.is_shared && data.kind != DataKind::Volume)?.target,
+        None => declared.min()?,
+    };
+    Some(format!(
+        "what service {} writes to {target} is left behind when a task moves to another node (to stay with it: label \
+         {}=stay)",
+        spec.name,
+        VolumePolicy::VOLUMES_LABEL
+    ))
+}
+
+/// Returns what there is to say about the data that services have written. A request shows what it has added to this.
+pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<String> {
+    let mut notices = BTreeSet::new();
+    for service in services.iter().filter_map(|id| tables.services().get(id)) {
+        let spec = &service.spec;
+        let scope = ClaimScope::of_service(spec);
+
+        for record in claims::of_service(tables, &spec.name) {
+            let kept: Vec<&WrittenData> = record.claim.data.iter().filter(|data| scope.covers(data)).collect();
+            notices.extend(tie(tables, record, &kept));
+            notices.extend(hidden_from_volume(spec, record));
+            notices.extend(not_undone(spec, &kept));
+            if kept.iter().any(|data| is_backed_up(tables, data)) {
+                notices.extend(not_backed_up(record));
+            }
+        }
+    }
+    notices
+}
+
+fn tie(tables: &Tables, record: &ClusterClaim, kept: &[&WrittenData]) -> Option<String> {
+    let may_move = tables.nodes().len() > 1 && record.claim.owner.slot != 0;
+    let data = kept.iter().find(|data| may_move && !data.is_shared)?;
+
+    Some(format!(
+        "service {} stays on node {}, where it writes to {} (to let it start elsewhere without that: label {}=anywhere)",
+        record.claim.owner.service_name,
+        record.node_name,
+        data.target,
+        VolumePolicy::VOLUMES_LABEL
+    ))
+}
+
+/// Finds a named volume that was mounted one level too high, so that the image's own volume gets the data.
+fn hidden_from_volume(spec: &ServiceSpec, record: &ClusterClaim) -> Option<String> {
+    let is_declared = |data: &WrittenData| spec.task.container.mounts.iter().any(|mount| data.is_at(&mount.target));
+    let of_kind = |kind| record.claim.data.iter().filter(move |data| data.kind == kind);
+
+    of_kind(DataKind::AnonymousVolume).filter(|inner| !is_declared(inner)).find_map(|inner| {
+        let outer = of_kind(DataKind::Volume).find(|outer| Path::new(&inner.target).starts_with(&outer.target))?;
+        Some(format!(
+            "what service {} writes to {} is not in its {outer}, because its image has a VOLUME there; after \"down\" \
+             it starts empty",
+            spec.name, inner.target
+        ))
+    })
+}
+
+fn not_undone(spec: &ServiceSpec, kept: &[&WrittenData]) -> Option<String> {
+    let undoes_data = spec.follow.as_ref().is_some_and(|policy| policy.undoes_data);
+    let others = kept.iter().filter(|data| undoes_data && (data.is_shared || !data.kind.is_volume()));
+
+    let targets: Vec<&str> = others.map(|data| data.target.as_str()).collect();
+    (!targets.is_empty())
+        .then(|| format!("undo_data does not cover what service {} writes to {}", spec.name, targets.join(", ")))
+}
+
+fn is_backed_up(tables: &Tables, data: &WrittenData) -> bool {
+    let volume = tables.volumes().named(&data.source);
+    volume.is_some_and(|volume| BackupPolicy::of_labels(&volume.spec.labels).is_ok_and(|policy| policy.to.is_some()))
+}
+
+/// Names what an owner writes outside of named volumes, which are all that backups take.
+pub(super) fn not_backed_up(record: &ClusterClaim) -> Option<String> {
+    let others = record.claim.data.iter().filter(|data| data.kind != DataKind::Volume);
+    let targets: Vec<&str> = others.map(|data| data.target.as_str()).collect();
+
+    (!targets.is_empty()).then(|| {
+        let service = &record.claim.owner.service_name;
+        format!("backups leave out what service {service} writes to {}: they take named volumes", targets.join(", "))
+    })
+}

@@ -1,0 +1,213 @@
+//! A lab that runs every kind of data, and whose machines each have their own `host` directory.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{BufRead, BufReader},
+    ops::Deref,
+    process::{Child, Stdio},
+};
+
+use super::kinds::{KINDS, Kind, Release, compose_file};
+use crate::support::{
+    CommandOutput, HOIST, disk::TestDisk, lab::TestLab, lab_registry::LabRegistry, observed, run, shop::ShopLab,
+    wait_until,
+};
+
+/// Holds a mount namespace without the mounts of other tests, which it would keep busy.
+const MACHINE_MOUNTS: &str = r#"awk -v own="$0/" '$5 ~ "^/tmp/" && index($5, own) != 1 { print $5 }' /proc/self/mountinfo |
+    sort -r | xargs -r umount -l 2>/dev/null
+mount --bind "$0/disks/$1" "$0/host" && echo ready && exec cat"#;
+
+pub struct World {
+    // The fields are dropped in this order.
+    mount_namespaces: BTreeMap<&'static str, Child>,
+    _shared: TestDisk,
+    shop: ShopLab,
+    pub machines: &'static [&'static str],
+    /// The machine on which the data is at first.
+    pub home: &'static str,
+    pub release: Release,
+}
+
+impl Deref for World {
+    type Target = ShopLab;
+
+    fn deref(&self) -> &ShopLab {
+        &self.shop
+    }
+}
+
+impl World {
+    pub fn on_one_machine() -> Self {
+        let mut world = Self::prepare(&["m1"], "m1");
+        world.deploy();
+        world.assert_all_write();
+        world
+    }
+
+    /// All data is on `w1`, and the scheduler would prefer the two other machines, which are idle.
+    pub fn on_three_machines() -> Self {
+        let mut world = Self::prepare(&["m1", "w1", "w2"], "w1");
+        world.m1("swarm init --advertise-addr 10.213.0.1").ok();
+        for worker in ["w1", "w2"] {
+            world.join(worker);
+        }
+
+        world.shell("m1", "for node in m1 w2; do hoist node update --availability pause $node; done").ok();
+        world.deploy();
+        world.shell("m1", "for node in m1 w2; do hoist node update --availability active $node; done").ok();
+        world.assert_all_write();
+        world
+    }
+
+    fn prepare(machines: &'static [&'static str], home: &'static str) -> Self {
+        let workers = (machines.len() - 1).to_string();
+        let flags = ["--managers", "1", "--workers", &workers, "--no-swarm"];
+        let shop = ShopLab::in_lab(TestLab::with_config(&LabRegistry::daemon_config(), &flags));
+        shop.write("writer.c", include_str!("writer.c"));
+        shop.shell(
+            "m1",
+            "mkdir -p host shared image/bin; cc -static -o image/bin/writer writer.c; tar -C image -cf writer.tar .",
+        )
+        .ok();
+
+        let shared = TestDisk::fuse(&shop.path().join("shared"));
+        let mount_namespaces = machines.iter().map(|machine| (*machine, own_mounts(&shop, machine))).collect();
+        let world = Self { mount_namespaces, _shared: shared, shop, machines, home, release: Release::default() };
+
+        for machine in machines {
+            world.lab(&["stop", machine]).ok();
+            world.power("start", machine);
+        }
+        world.import_images("m1");
+        world
+    }
+
+    /// Each import gives the images new ids.
+    pub fn import_images(&self, machine: &str) {
+        self.shell(machine, "hoist import writer.tar plain; hoist import -c 'VOLUME /a/inner' writer.tar with-volume")
+            .ok();
+    }
+
+    /// Runs a script among a machine's mounts, with the lab's directory as `$0`.
+    pub fn among_mounts(&self, machine: &str, script: &str) {
+        let namespace = format!("--mount=/proc/{}/ns/mnt", self.mount_namespaces[machine].id());
+        run(self.command("nsenter").args([&namespace, "sh", "-ec", script]).arg(self.path())).ok();
+    }
+
+    /// Runs `hoist lab start`, `stop` or `kill`.
+    pub fn power(&self, verb: &str, machine: &str) {
+        self.among_mounts(machine, &format!("'{HOIST}' lab {verb} {machine}"));
+    }
+
+    pub fn write_file(&self) {
+        self.write("compose.yaml", &compose_file(&self.release, self.path(), self.traces()));
+    }
+
+    /// Runs `up` with a new release, and returns its messages.
+    #[track_caller]
+    pub fn deploy(&mut self) -> String {
+        self.release.number += 1;
+        self.write_file();
+        self.succeeds("up -d --remove-orphans")
+    }
+
+    /// Runs a command on `m1`, and returns its messages.
+    #[track_caller]
+    pub fn succeeds(&self, line: &str) -> String {
+        let done: CommandOutput = self.m1(line);
+        self.assert_safe();
+        assert_eq!(done.code, 0, "{line}: {}", done.stderr);
+        done.stderr
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.machines.len() > 1
+    }
+
+    fn acknowledged_bytes(&self, trace: &str) -> u64 {
+        fs::metadata(self.traces().join(trace)).map_or(0, |file| file.len())
+    }
+
+    fn violations(&self) -> String {
+        fs::read_to_string(self.traces().join("violations")).unwrap_or_default()
+    }
+
+    /// Checks that no writer has missed a row or met another one.
+    #[track_caller]
+    pub fn assert_safe(&self) {
+        assert_eq!(self.violations(), "");
+    }
+
+    /// Waits until the writers of these kinds acknowledge more rows, which they only do with all earlier ones.
+    #[track_caller]
+    pub fn assert_write(&self, is_chosen: impl Fn(&Kind) -> bool) {
+        let chosen = KINDS.iter().filter(|kind| is_chosen(kind));
+        let traces = chosen.flat_map(|kind| kind.traces(&self.release, self.machines));
+        let mut silent: Vec<(u64, String)> = traces.map(|trace| (self.acknowledged_bytes(&trace), trace)).collect();
+
+        wait_until(|| {
+            silent.retain(|(before, trace)| self.acknowledged_bytes(trace) == *before);
+            observed(&silent).is_empty() || !self.violations().is_empty()
+        });
+        self.assert_safe();
+        assert!(
+            silent.is_empty(),
+            "{silent:?} do not write:\n{}",
+            self.m1("compose ps -a").stdout + &self.tasks_of_all()
+        );
+    }
+
+    #[track_caller]
+    pub fn assert_all_write(&self) {
+        self.assert_write(|_| true);
+    }
+
+    fn tasks_of_all(&self) -> String {
+        self.shell("m1", "hoist service ps --no-trunc $(hoist service ls -q)").stdout
+    }
+
+    /// Waits until every service with data on one machine is held back, for a reason with this text.
+    #[track_caller]
+    pub fn assert_tied_wait(&self, reason: &str) {
+        for kind in KINDS.iter().filter(|kind| kind.is_tied()) {
+            let errors = format!("service ps --no-trunc --format {{{{.Error}}}} shop_{}", kind.service);
+            let is_explained = wait_until(|| !self.violations().is_empty() || self.m1(&errors).stdout.contains(reason));
+            self.assert_safe();
+            assert!(is_explained, "{} does not say {reason:?}", kind.service);
+        }
+    }
+
+    #[track_caller]
+    pub fn assert_stateless_fails_over(&self) {
+        assert!(wait_until(|| self.nodes_of("shop_stateless").iter().any(|node| node != self.home)));
+    }
+}
+
+fn own_mounts(lab: &TestLab, machine: &str) -> Child {
+    for directory in ["relative", "absolute"] {
+        fs::create_dir_all(lab.path().join("disks").join(machine).join(directory)).unwrap();
+    }
+
+    let mut command = lab.command("unshare");
+    command.args(["--mount", "sh", "-c", MACHINE_MOUNTS]).arg(lab.path()).arg(machine);
+
+    let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut line = String::new();
+    BufReader::new(holder.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    assert_eq!(line, "ready\n");
+    holder
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        crate::support::logs::keep_lab_if_failed(&self.path().join("r"));
+        for (machine, mut holder) in std::mem::take(&mut self.mount_namespaces) {
+            let namespace = format!("--mount=/proc/{}/ns/mnt", holder.id());
+            run(self.command("nsenter").args([&namespace, HOIST, "lab", "kill", machine]));
+            let _ = holder.kill();
+            let _ = holder.wait();
+        }
+    }
+}
