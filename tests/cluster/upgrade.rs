@@ -102,9 +102,13 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     assert_eq!(containers(&cluster, "web"), before, "the upgrade has stopped a task");
     // The worker still runs the older binary, and works as before.
     cluster.hosts[0].hoist(&["service", "update", "-d", "--env-add", "A=1", "--force", "web"]).ok();
-    assert!(wait_until(|| running(&cluster.hosts[0], "web") == 4 && containers(&cluster, "web").len() == 4));
-    let after = containers(&cluster, "web");
-    assert!(after.iter().all(|container| !before.contains(container)), "the update reached all: {after:?}");
+    let mut after = Vec::new();
+    let has_reached_all = wait_until(|| {
+        after = containers(&cluster, "web");
+        after.len() == 4 && after.iter().all(|container| !before.contains(container))
+    });
+    assert!(has_reached_all, "{after:?}");
+    assert!(wait_until(|| running(&cluster.hosts[0], "web") == 4));
 
     // Older binaries are now refused with a clear message: as a new manager, on promotion, and on a former manager.
     cluster.add_host(TestHost::of(&program, flags));
