@@ -172,7 +172,7 @@ fn a_sleeping_service_is_woken_for_a_followed_image_and_rolled_back_with_its_dat
     };
     shop.up(&sleeping("{tags: '~1.0', action: apply, undo_data: true}")).ok();
     shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
-    assert!(shop.m1("compose ps -a").ok().contains("Exited"));
+    shop.wait_for("m1", "compose ps -a", "Exited");
 
     registry.publish(&shop, "web:1.0.1", "broken", 0);
     // A change of the policy causes a check at once, and the service is asleep again before the image is old enough.
