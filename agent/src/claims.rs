@@ -71,6 +71,19 @@ impl ClaimReporter {
         AnnouncedClaim { reporter: self.clone(), task: task.clone(), stored }
     }
 
+    /// Returns the machine's claims and the announced ones, and the tokens of the tasks that wait for those to be stored.
+    fn current(&self, machine: &dyn Machine) -> (Claims, Vec<CancellationToken>) {
+        // In this order, a claim that the machine records meanwhile is in at least one of the two.
+        let (announced, waiting): (Vec<_>, Vec<_>) = self.announced().values().cloned().unzip();
+        let all = machine.claims().into_iter().chain(announced);
+        (all.map(|claim| (claim.owner.clone(), claim)).collect(), waiting)
+    }
+
+    pub(crate) fn owners(&self, machine: &dyn Machine) -> Vec<ClaimOwner> {
+        let (claims, _) = self.current(machine);
+        claims.into_keys().collect()
+    }
+
     /// Keeps the managers' records up to date for as long as a session lasts.
     pub(crate) async fn send(
         &self,
@@ -80,11 +93,7 @@ impl ClaimReporter {
     ) -> Status {
         let mut reported: Option<Claims> = None;
         loop {
-            // In this order, a claim that the machine records meanwhile is in at least one of the two.
-            let (announced, waiting): (Vec<_>, Vec<_>) = self.announced().values().cloned().unzip();
-            let all = machine.claims().into_iter().chain(announced);
-            let claims: Claims = all.map(|claim| (claim.owner.clone(), claim)).collect();
-
+            let (claims, waiting) = self.current(machine);
             let pause = match send_reports(&mut client, session, machine, reports(reported.as_ref(), &claims)).await {
                 Ok(()) => {
                     reported = Some(claims);

@@ -92,6 +92,7 @@ async fn run_session(
     let description = serde_json::to_vec(&description).expect("a description has string keys");
     // On a standalone machine, no other node could have the data.
     let inventory = if dispatchers.has_others() { machine.inventory().await } else { None };
+    let claim_owners = worker.inner.claims.owners(&**machine);
     let request = SessionRequest {
         node_id: caller.node.to_string(),
         description,
@@ -100,6 +101,7 @@ async fn run_session(
         address: dispatchers.address(),
         inventory: inventory.clone(),
         former_ids: machine.former_ids(),
+        claim_owners: serde_json::to_vec(&claim_owners).expect("owners have only strings and numbers"),
     };
     let opening = async {
         let mut messages = client.session(request).await?.into_inner();

@@ -14,6 +14,7 @@ use hoist_proto::{
     wire::{FindBlobRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
+use hoist_volume::Volume;
 
 use super::{EngineMachine, labels::SPEC_HASH_LABEL};
 
@@ -56,17 +57,22 @@ impl EngineMachine {
         let moved = volumes.iter().filter(|volume| volume.generation > 0);
         let generations: BTreeMap<_, _> = moved.map(|volume| (&volume.name, volume.generation)).collect();
 
-        // A claimed volume is still this node's while its disk is away.
-        let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+        let mut claimed = BTreeSet::new();
         for claim in self.inner.engine.volumes().claims() {
             let named = claim.all_data().filter(|data| data.kind == DataKind::Volume && !data.is_shared);
-            names.extend(named.map(|data| data.source.clone()));
+            claimed.extend(named.map(|data| data.source.clone()));
         }
+        let unclaimed = volumes.iter().filter(|volume| !claimed.contains(&volume.name)).cloned().collect();
+        let empty_volumes = blocking(move || names_of_empty(unclaimed)).await;
+
+        // A claimed volume is still this node's while its disk is away.
+        let names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).chain(claimed).collect();
 
         Inventory {
             volume_settings: serde_json::to_vec(&settings).unwrap_or_default(),
             volume_generations: serde_json::to_vec(&generations).unwrap_or_default(),
             volumes: names.into_iter().collect(),
+            empty_volumes,
             routes: routes.map(ToString::to_string).collect(),
         }
     }
@@ -147,4 +153,10 @@ impl ClusterData for EngineMachine {
         // Pruning has to work without managers too: their disk may be the one that is full.
         Box::pin(async move { self.ask_in_use().await.unwrap_or_else(|_| self.assigned_in_use()) })
     }
+}
+
+fn names_of_empty(volumes: Vec<Volume>) -> Vec<String> {
+    let has_files =
+        |volume: &Volume| std::fs::read_dir(&volume.mountpoint).is_ok_and(|mut files| files.next().is_some());
+    volumes.into_iter().filter(|volume| !has_files(volume)).map(|volume| volume.name).collect()
 }

@@ -11,7 +11,7 @@ use crate::claims::AnnouncedClaim;
 /// How long to wait for a writer that no task of this node is stopping.
 const UNASSIGNED_WRITER_TIMEOUT: Duration = Duration::from_secs(60);
 /// After this long, a wait for the managers is shown; a standalone machine goes on without its own.
-const CLAIM_PATIENCE: Duration = Duration::from_secs(2);
+const CLAIM_STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the node's tasks say about another container that writes to the same data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl TaskDriver {
 
         let announced = self.worker.inner.claims.announce(&task.id, claim);
         let is_standalone = self.worker.inner.records.data_path().is_none();
-        if is_standalone || tokio::time::timeout(CLAIM_PATIENCE, announced.stored()).await.is_ok() {
+        if is_standalone || tokio::time::timeout(CLAIM_STORE_TIMEOUT, announced.stored()).await.is_ok() {
             // An order to stop may have arrived during the wait.
             let is_outdated = self.desired.has_changed().unwrap_or(true);
             return if is_outdated { Err(NextStep::Again) } else { Ok(Some(announced)) };
@@ -107,6 +107,6 @@ impl TaskDriver {
 /// container starts, so it costs no time.
 pub(super) async fn finish_announcement(announced: Option<AnnouncedClaim>) {
     if let Some(announced) = announced {
-        let _ = tokio::time::timeout(CLAIM_PATIENCE, announced.stored()).await;
+        let _ = tokio::time::timeout(CLAIM_STORE_TIMEOUT, announced.stored()).await;
     }
 }

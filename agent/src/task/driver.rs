@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use hoist_proto::spec::{HealthState, RestartCondition, Task, TaskState, TaskStatus};
+use hoist_proto::{
+    label,
+    spec::{HealthState, RestartCondition, Task, TaskState, TaskStatus},
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -107,7 +110,8 @@ impl TaskDriver {
         Box::pin(self.clear_away()).await;
     }
 
-    /// Removes the container of a task that the manager no longer knows, because it must not keep running.
+    /// Removes the container of a task that the manager no longer knows, because it must not keep running. A session's
+    /// is only stopped: it has the only copy of the files, and the manager's records may be those of an old snapshot.
     async fn clear_away(&mut self) {
         if self.left_alone.load(Ordering::SeqCst) {
             return;
@@ -118,8 +122,16 @@ impl TaskDriver {
             self.worker.reports().forget(&task.id);
             return;
         }
-        while !cancel.is_cancelled() && self.status.state != TaskState::Remove {
-            let pause = match self.remove(&task).await {
+
+        let has_files = task.spec.container.labels.contains_key(label::SESSION) && task.desired != TaskState::Remove;
+        if has_files {
+            tracing::warn!(container = task.name, "keeping the container of a session that the managers do not know");
+        }
+
+        let is_done = |state: TaskState| if has_files { state.is_final() } else { state == TaskState::Remove };
+        while !cancel.is_cancelled() && !is_done(self.status.state) {
+            let next = if has_files { self.shut_down(&task).await } else { self.remove(&task).await };
+            let pause = match next {
                 NextStep::Pause(pause) => Some(pause),
                 NextStep::Again | NextStep::Wait => continue,
             };

@@ -32,16 +32,20 @@ pub(crate) fn write_report(
     }
 
     let Some(owners) = report.all_owners else { return Ok(BTreeSet::new()) };
+    keep_only(tx, node, owners)?;
+
+    let services = all_on(tx, node).into_iter().map(|record| record.claim.service.clone());
+    Ok(services.filter(|service| tx.services().get(service).is_none()).collect())
+}
+
+/// Records that a node has no claims but those of these owners.
+pub(crate) fn keep_only(tx: &mut Tx<'_>, node: &NodeId, owners: Vec<ClaimOwner>) -> Result<(), StoreError> {
     let owners: BTreeSet<ClaimOwner> = owners.into_iter().collect();
-    let (known, unknown): (Vec<_>, Vec<_>) =
-        all_on(tx, node).into_iter().partition(|record| owners.contains(&record.claim.owner));
-    for record in unknown {
+    for record in all_on(tx, node).into_iter().filter(|record| !owners.contains(&record.claim.owner)) {
         tracing::info!(owner = record.name, %node, "the node does not have a claim that was recorded for it");
         drop_unknown(tx, &record)?;
     }
-
-    let services = known.iter().map(|record| record.claim.service.clone());
-    Ok(services.filter(|service| tx.services().get(service).is_none()).collect())
+    Ok(())
 }
 
 /// Handles a claim that its node does not have. Anonymous volumes that a task has had there may have moved since, which

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
-    spec::{Node, NodeDescription, NodeState, NodeStatus},
+    spec::{ClaimOwner, Node, NodeDescription, NodeState, NodeStatus},
     wire::{EXPELLED, Inventory, SessionRequest},
 };
 use hoist_store::{StoreError, Tx};
@@ -13,7 +13,9 @@ use hoist_toolbox::json;
 use tonic::{Status, metadata::MetadataValue};
 
 use crate::{
-    claims, peers,
+    claims,
+    jobs::sessions,
+    peers,
     placement::inventory::{self, InventoryOccasion},
 };
 
@@ -25,6 +27,8 @@ pub(crate) struct NodeRegistration {
     pub(super) address: Option<SocketAddr>,
     inventory: Option<Inventory>,
     pub(super) former_ids: Vec<NodeId>,
+    /// `None` for older agents.
+    claim_owners: Option<Vec<ClaimOwner>>,
 }
 
 impl NodeRegistration {
@@ -32,11 +36,12 @@ impl NodeRegistration {
         let description = json::from_slice(&request.description)
             .map_err(|err| Status::invalid_argument(format!("malformed description of the node: {err}")))?;
         let former_ids = request.former_ids.iter().filter_map(|id| id.parse().ok()).collect();
+        let claim_owners = json::from_slice(&request.claim_owners).ok();
         let (instance, address, inventory) = (request.instance, request.address.parse().ok(), request.inventory);
-        Ok(Self { description, instance, address, inventory, former_ids })
+        Ok(Self { description, instance, address, inventory, former_ids, claim_owners })
     }
 
-    /// Writes the registration to the node's record and to the records of its volumes.
+    /// Writes the registration to the node's record and to the records of its volumes and claims.
     pub(super) fn write(self, tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
         // Accept former ids only at the first registration. Otherwise a clone of a machine could take the original's
         // place whenever the original is offline.
@@ -55,8 +60,12 @@ impl NodeRegistration {
             }
             inventory::inherit(tx, node, former, &found.volumes)?;
             claims::record::inherit(tx, node, former)?;
+            sessions::inherit(tx, node, former)?;
         }
-        write_inventory(tx, node, found, InventoryOccasion::Registration)
+        write_inventory(tx, node, found, InventoryOccasion::Registration)?;
+
+        // Tasks can be placed on the node from this write on, which is before its first report of claims.
+        self.claim_owners.map_or(Ok(()), |owners| claims::record::keep_only(tx, node, owners))
     }
 }
 
@@ -70,6 +79,7 @@ pub(super) fn write_inventory(
         tx.modify::<Node>(node, |node| node.description.routes = found.routes)?;
     }
     inventory::record(tx, node, &found.volumes, occasion)?;
+    inventory::record_empty(tx, node, &found.empty_volumes)?;
     inventory::record_generations(tx, node, &json::from_slice(&found.volume_generations).unwrap_or_default())?;
     inventory::record_settings(tx, node, &json::from_slice(&found.volume_settings).unwrap_or_default())
 }
@@ -87,4 +97,42 @@ pub(super) fn set_down(node: &mut Node, now: Timestamp, why: &str) {
     node.status.message = why.to_owned();
     node.status.since = now;
     node.status.late = false;
+}
+
+#[cfg(test)]
+mod tests {
+    use hoist_proto::spec::{Claim, ClaimReport, DataKind, UpOptions, WrittenData};
+
+    use super::*;
+    use crate::testing::TestControlPlane;
+
+    /// The records are older than a move of the volume, as after a snapshot was restored.
+    #[tokio::test]
+    async fn no_task_is_placed_by_a_claim_that_its_node_has_registered_without() {
+        let world = TestControlPlane::new(2).await;
+        world.up("services: {db: {image: db, volumes: [/data]}}").await;
+        world.run().await;
+
+        let claim_and_register = |tx: &mut Tx<'_>| {
+            let task = tx.tasks().iter().next().unwrap().clone();
+            let node = task.node.clone().unwrap();
+            let kind = DataKind::AnonymousVolume;
+            let data = vec![WrittenData { kind, source: "moved".into(), target: "/data".into(), is_shared: false }];
+            let (owner, service) = (ClaimOwner::of(&task), task.service.clone());
+            let claim = Claim { owner, service, project: Some("demo".into()), data, earlier: Vec::new() };
+            claims::record::write_report(tx, &node, ClaimReport { changed: vec![claim], ..ClaimReport::default() })?;
+
+            let request = SessionRequest {
+                description: serde_json::to_vec(&tx.nodes().get(&node).unwrap().description).unwrap(),
+                inventory: Some(Inventory::default()),
+                claim_owners: b"[]".to_vec(),
+                ..SessionRequest::default()
+            };
+            NodeRegistration::decode(request).unwrap().write(tx, &node)
+        };
+        world.store.update(claim_and_register).await.unwrap();
+
+        let update = world.up_with("services: {db: {image: db2, volumes: [/data]}}", UpOptions::default()).await;
+        assert!(update.unwrap_err().to_string().contains("is no longer on node"));
+    }
 }

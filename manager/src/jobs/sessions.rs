@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use hoist_proto::{
+    id::NodeId,
     protocol::Protocol,
-    spec::{Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, SessionFiles},
+    spec::{Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, SessionFiles, Task},
     unit::{format_bytes_binary, parse_bytes},
 };
-use hoist_store::Tables;
+use hoist_store::{StoreError, Tables, Tx};
 
 use super::JobRequestError;
 use crate::{
     protocol_version,
-    tasks::{may_be_running, node_name},
+    tasks::{may_be_running, node_name, orphan_tasks},
 };
 
 const DEFAULT_MAX_SESSIONS: u32 = 10;
@@ -99,7 +100,31 @@ pub(crate) fn why_over_limit(tables: &Tables, user: &str) -> Option<String> {
     })
 }
 
-/// Returns why a session's files can never be read again. It then does not start, as an empty one would hide the loss.
+/// Gives a machine that has joined again the sessions whose files it had as its former node.
+pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), StoreError> {
+    let files_there = |job: &Arc<Job>| {
+        let files = job.status.files.as_ref().filter(|files| files.node == *former)?;
+        Some((job.id.clone(), files.service.clone()))
+    };
+
+    for (id, service) in tx.jobs().iter().filter_map(files_there).collect::<Vec<_>>() {
+        // The machine has stopped the container when it left. With its task, it can remove it later.
+        orphan_tasks(tx, former, "its node has left the cluster", |_, task| task.service == service)?;
+        for task in tx.tasks_of(&service).map(|task| task.id.clone()).collect::<Vec<_>>() {
+            tx.modify::<Task>(&task, |task| task.node = Some(node.clone()))?;
+        }
+
+        tx.modify::<Job>(&id, |job| {
+            job.status.files.iter_mut().for_each(|files| files.node = node.clone());
+            if let Some(image) = Arc::make_mut(&mut job.spec).image.as_mut().filter(|image| image.node == *former) {
+                image.node = node.clone();
+            }
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns why the cluster no longer has a session's files. It then does not start, as an empty one would hide the loss.
 pub(crate) fn why_files_are_lost(tables: &Tables, job: &Job) -> Option<String> {
     let files = job.status.files.as_ref()?;
     let what = if tables.nodes().get(&files.node).is_none() {

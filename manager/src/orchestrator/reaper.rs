@@ -16,7 +16,8 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service) {
     let limit = tables.cluster().map_or(DEFAULT_HISTORY_LIMIT, |cluster| cluster.task_history_limit) as usize;
     // The last task's container is taken over by its successor; the node must know the successor before the old record
     // is deleted. A session's last container has its files.
-    let keeps_last = service.spec.compose.is_some() || service.spec.labels.contains_key(label::SESSION);
+    let is_session = service.spec.labels.contains_key(label::SESSION);
+    let keeps_last = service.spec.compose.is_some() || is_session;
     let limit = if keeps_last { limit.max(1) } else { limit };
     let desired_now = |task: &Task, steps: &[ReconcileStep]| {
         steps
@@ -37,9 +38,12 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service) {
             // The task's record keeps other tasks from starting until it has provably stopped.
             continue;
         }
+
+        // A node only removes a session's container on this order, so the order has to wait for the node.
+        let awaits_node = is_session && task.node.as_ref().is_some_and(|node| tables.nodes().get(node).is_some());
         if task.status.state == TaskState::Remove || unseen {
             forget.push((task, "its container is gone"));
-        } else if desired == TaskState::Remove && is_lost(tables, task) {
+        } else if desired == TaskState::Remove && is_lost(tables, task) && !awaits_node {
             forget.push((task, "its node is down"));
         } else if desired == TaskState::Shutdown && (task.status.state.is_final() || is_lost(tables, task)) {
             let node = (task.slot == 0).then(|| task.node.as_ref().map(ToString::to_string)).flatten();

@@ -82,7 +82,6 @@ pub(crate) fn record(
                     volume.nodes.insert(0, node.clone());
                     volume.vanished_from = None;
                 })?;
-                adopt_replacements(tx, name)?;
             }
             Some(_) => {}
         }
@@ -90,11 +89,35 @@ pub(crate) fn record(
     Ok(())
 }
 
-/// Returns whether another node has a volume of this name to which no service has written, so that it was created by hand.
+/// Records which of a node's volumes are empty. The others may take the place of lost ones.
+pub(crate) fn record_empty(tx: &mut Tx<'_>, node: &NodeId, empty: &[String]) -> Result<(), StoreError> {
+    let empty: BTreeSet<&String> = empty.iter().collect();
+    let own = tx.volumes().iter().filter(|volume| volume.nodes.contains(node) || volume.empty_on.contains(node));
+
+    for volume in own.cloned().collect::<Vec<_>>() {
+        let name = &volume.spec.name;
+        let is_empty = empty.contains(name);
+        if is_empty != volume.empty_on.contains(node) {
+            tx.modify::<ClusterVolume>(&volume.id, |volume| {
+                volume.empty_on.retain(|other| other != node);
+                volume.empty_on.extend(is_empty.then(|| node.clone()));
+            })?;
+        }
+
+        if moves::move_of(tx, name).is_none() {
+            adopt_replacements(tx, name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether another node has a volume of this name with files that no service has written, so that it was filled by
+/// hand.
 pub(crate) fn is_replaceable(tables: &Tables, name: &str, node: &NodeId) -> bool {
+    let is_empty = |other: &NodeId| tables.volumes().named(name).is_some_and(|volume| volume.empty_on.contains(other));
     let is_unclaimed =
         |other: &NodeId| tables.claims().by(RecordIndex::Source, name).all(|record| record.node != *other);
-    holders(tables, name).any(|other| other != node && is_unclaimed(other))
+    holders(tables, name).any(|other| other != node && is_unclaimed(other) && !is_empty(other))
 }
 
 /// Lets such a volume take the place of the one of a removed node.
@@ -105,7 +128,7 @@ pub(crate) fn adopt_replacements(tx: &mut Tx<'_>, name: &str) -> Result<(), Stor
         return Ok(());
     }
 
-    tracing::info!(volume = name, "a volume that was created by hand replaces that of a removed node");
+    tracing::info!(volume = name, "a volume that was filled by hand replaces that of a removed node");
     if let Some(id) = tx.volumes().named(name).map(|volume| volume.id.clone()) {
         tx.modify::<ClusterVolume>(&id, |volume| volume.replaced_on.extend(removed))?;
     }

@@ -341,6 +341,7 @@ pub(crate) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &
         nodes: vec![node.clone()],
         generations: BTreeMap::new(),
         vanished_from: None,
+        empty_on: Vec::new(),
         replaced_on: Vec::new(),
     }
 }

@@ -237,6 +237,9 @@ pub struct ClusterVolume {
     /// name when its node is back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced_on: Vec<NodeId>,
+    /// The nodes on which it has been created, but has neither files nor a claim.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub empty_on: Vec<NodeId>,
 }
 
 /// A secret's record. The bytes are encrypted before they reach a disk.

@@ -121,6 +121,9 @@ pub struct DeletedVolume {
     pub deleted: Timestamp,
     pub bytes: u64,
     pub is_anonymous: bool,
+    /// The service to which an anonymous volume returns.
+    #[serde(default)]
+    pub service: Option<String>,
     /// Only set in a manager's list.
     #[serde(default)]
     pub node_name: String,

@@ -282,3 +282,39 @@ services:
     shop.m1("compose start client").ok();
     shop.m1("compose exec -T client sh -c 'sleep 3; wget -q -O /dev/null api/passwd'").ok();
 }
+
+#[test]
+fn a_snapshot_that_is_older_than_a_session_does_not_delete_its_files() {
+    let shop = ShopLab::new(1, 1);
+    shop.shell("m1", "hoist swarm snapshot save --quiet swarm.snapshot >key").ok();
+    shop.m1("session create notes --constraint node.hostname==w1 busybox sh -c 'echo draft >/text; exec sleep 1000'")
+        .ok();
+    shop.m1("session start notes").ok();
+    let container = shop.at("w1", "ps -q").ok();
+
+    shop.m1("swarm leave --force").ok();
+    shop.shell("m1", "hoist swarm snapshot restore --advertise-addr 10.213.0.1 swarm.snapshot <key").ok();
+    shop.wait_for("w1", "ps -a --format {{.State}}", "exited");
+    // The node has dealt with the unknown task before it runs a new one.
+    shop.m1("service create --constraint node.hostname==w1 busybox sleep 1000").ok();
+    assert_eq!(shop.shell("w1", &format!("hoist cp {}:/text - | tar -xO", container.trim())).ok(), "draft\n");
+}
+
+#[test]
+fn a_volume_of_the_same_name_replaces_a_lost_one_only_when_it_has_files() {
+    let shop = ShopLab::new(1, 2);
+    shop.up(DATABASE_YAML).ok();
+    let rows = shop.rows();
+    let home = shop.node_of("shop_db");
+    let other = if home == "w1" { "w2" } else { "w1" };
+    shop.at(&home, "volume export shop_data -o data.tar").ok();
+    shop.at(other, "volume create shop_data").ok();
+
+    shop.lab(&["kill", &home]).ok();
+    shop.wait_until_down(&home);
+    assert!(shop.m1(&format!("node rm {home}")).stderr.contains("hoist volume forget shop_data"));
+    shop.wait_for("m1", "service ps --no-trunc --format {{.Error}} shop_db", "hoist volume forget shop_data");
+
+    shop.at(other, "volume import shop_data -i data.tar").ok();
+    assert_eq!(shop.rows(), rows);
+}

@@ -1,4 +1,4 @@
-//! The kinds of data, and the project that has a service for each.
+//! The kinds of data: the project that has a service for each, and a session.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ pub struct Kind {
     pub service: &'static str,
     /// `with-volume` declares `/a/inner` as a `VOLUME`.
     image: &'static str,
-    /// `LAB` stands for the lab's directory, in which each machine sees another `host`.
+    /// `LAB` stands for the lab's directory. What is in its `host` belongs to one machine.
     mounts: &'static [&'static str],
     /// Where it writes. Those in anonymous volumes are marked with a `*`.
     directories: &'static [&'static str],
@@ -42,6 +42,15 @@ pub const KINDS: &[Kind] = &[
     kind("shared", &["LAB/shared:/a"], &["/a"]),
     kind("stateless", &[], &[]),
 ];
+
+/// The session whose files are written to, and its trace.
+pub const SESSION: &str = "notes";
+pub const SESSION_TRACE: &str = "session@0";
+
+pub fn create_session(traces: &Path) -> String {
+    let traces = traces.display();
+    format!("session create {SESSION} --idle 0 --cpus 0.1 -v {traces}:/trace -e NAME=session plain /bin/writer /bin=0")
+}
 
 /// What differs between the versions of the project's file.
 #[derive(Debug, Clone, Default)]
@@ -106,6 +115,9 @@ impl Kind {
             "volumes": mounts,
             "deploy": deploy,
         });
+        if self.mounts.iter().any(|mount| mount.contains("/host/")) {
+            service["environment"]["DISK"] = json!("-{{.Node.Hostname}}");
+        }
         if release.follows {
             service["image"] = json!(format!("{REGISTRY}/{}:1.0.0", self.image));
             service["pull_policy"] = json!("missing");

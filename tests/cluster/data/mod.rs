@@ -4,9 +4,10 @@
 //! (`writer.c`) judge: each finds all rows that it has acknowledged, is the only one, and runs again in the end.
 
 mod commands;
-mod kinds;
+pub mod kinds;
 mod operations;
 mod world;
+pub mod writers;
 
 use world::World;
 
@@ -18,6 +19,7 @@ macro_rules! operations {
                 let mut world = super::World::$machines();
                 super::operations::$operation(&mut world);
                 world.assert_all_write();
+                world.assert_session_continues();
             })*
         })*
     };

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{
-    kinds::{KINDS, Mode},
+    kinds::{KINDS, Mode, SESSION},
     world::World,
 };
 use crate::support::{
@@ -111,6 +111,7 @@ pub fn down_and_up(world: &mut World) {
 pub fn down_with_volumes_and_undelete(world: &mut World) {
     world.succeeds("down --volumes");
     assert_eq!(world.m1("volume ls --all-nodes -q").ok(), "");
+    assert!(world.m1("volume ls --deleted --format {{.Service}}").ok().contains("shop_anonymous"));
 
     world
         .shell("m1", "for name in $(hoist volume ls --deleted -q | sort -u); do hoist volume undelete $name; done")
@@ -223,15 +224,14 @@ pub fn remove_node_and_join_again(world: &mut World) {
 
     world.assert_tied_wait("hoist volume forget");
     world.assert_write(|kind| kind.service == "shared");
-    // The machine would restart its containers before it learns of its removal.
-    fs::remove_dir_all(world.path().join("d/lab/lab/w1/containers")).unwrap();
     world.power("start", "w1");
     world.at("w1", "swarm leave --force");
     world.join("w1");
 }
 
 pub fn leave_and_join_again(world: &mut World) {
-    let warnings = world.at("w1", "swarm leave").stderr;
+    assert!(world.at("w1", "swarm leave").fails(1).contains(SESSION));
+    let warnings = world.at("w1", "swarm leave --force").stderr;
     assert!(warnings.contains("volume shop_named of service shop_named stays on this machine"), "{warnings}");
 
     world.wait_until_down("w1");

@@ -8,7 +8,10 @@ use std::{
     process::{Child, Stdio},
 };
 
-use super::kinds::{KINDS, Kind, Release, compose_file};
+use super::{
+    kinds::{KINDS, Kind, Release, SESSION, SESSION_TRACE, compose_file, create_session},
+    writers::{self, IMPORT_IMAGES, RowWatch},
+};
 use crate::support::{
     CommandOutput, HOIST, disk::TestDisk, lab::TestLab, lab_registry::LabRegistry, observed, run, shop::ShopLab,
     wait_until,
@@ -42,6 +45,7 @@ impl World {
     pub fn on_one_machine() -> Self {
         let mut world = Self::prepare(&["m1"], "m1");
         world.deploy();
+        world.work_in_session();
         world.assert_all_write();
         world
     }
@@ -56,6 +60,7 @@ impl World {
 
         world.shell("m1", "for node in m1 w2; do hoist node update --availability pause $node; done").ok();
         world.deploy();
+        world.work_in_session();
         world.shell("m1", "for node in m1 w2; do hoist node update --availability active $node; done").ok();
         world.assert_all_write();
         world
@@ -65,12 +70,8 @@ impl World {
         let workers = (machines.len() - 1).to_string();
         let flags = ["--managers", "1", "--workers", &workers, "--no-swarm"];
         let shop = ShopLab::in_lab(TestLab::with_config(&LabRegistry::daemon_config(), &flags));
-        shop.write("writer.c", include_str!("writer.c"));
-        shop.shell(
-            "m1",
-            "mkdir -p host shared image/bin; cc -static -o image/bin/writer writer.c; tar -C image -cf writer.tar .",
-        )
-        .ok();
+        shop.shell("m1", "mkdir host shared").ok();
+        writers::build_archive(&shop);
 
         let shared = TestDisk::fuse(&shop.path().join("shared"));
         let mount_namespaces = machines.iter().map(|machine| (*machine, own_mounts(&shop, machine))).collect();
@@ -84,10 +85,21 @@ impl World {
         world
     }
 
-    /// Each import gives the images new ids.
     pub fn import_images(&self, machine: &str) {
-        self.shell(machine, "hoist import writer.tar plain; hoist import -c 'VOLUME /a/inner' writer.tar with-volume")
-            .ok();
+        self.shell(machine, IMPORT_IMAGES).ok();
+    }
+
+    /// Leaves a stopped session, whose files only its container has.
+    fn work_in_session(&self) {
+        self.succeeds(&create_session(self.traces()));
+        self.assert_traces_grow([SESSION_TRACE.to_owned()]);
+        self.succeeds(&format!("session stop {SESSION}"));
+    }
+
+    #[track_caller]
+    pub fn assert_session_continues(&self) {
+        self.succeeds(&format!("session start {SESSION}"));
+        self.assert_traces_grow([SESSION_TRACE.to_owned()]);
     }
 
     /// Runs a script among a machine's mounts, with the lab's directory as `$0`.
@@ -126,12 +138,8 @@ impl World {
         self.machines.len() > 1
     }
 
-    fn acknowledged_bytes(&self, trace: &str) -> u64 {
-        fs::metadata(self.traces().join(trace)).map_or(0, |file| file.len())
-    }
-
     fn violations(&self) -> String {
-        fs::read_to_string(self.traces().join("violations")).unwrap_or_default()
+        writers::violations(self)
     }
 
     /// Checks that no writer has missed a row or met another one.
@@ -140,18 +148,20 @@ impl World {
         assert_eq!(self.violations(), "");
     }
 
-    /// Waits until the writers of these kinds acknowledge more rows, which they only do with all earlier ones.
+    /// Waits until the writers of these kinds acknowledge more rows.
     #[track_caller]
     pub fn assert_write(&self, is_chosen: impl Fn(&Kind) -> bool) {
         let chosen = KINDS.iter().filter(|kind| is_chosen(kind));
-        let traces = chosen.flat_map(|kind| kind.traces(&self.release, self.machines));
-        let mut silent: Vec<(u64, String)> = traces.map(|trace| (self.acknowledged_bytes(&trace), trace)).collect();
+        self.assert_traces_grow(chosen.flat_map(|kind| kind.traces(&self.release, self.machines)));
+    }
 
-        wait_until(|| {
-            silent.retain(|(before, trace)| self.acknowledged_bytes(trace) == *before);
-            observed(&silent).is_empty() || !self.violations().is_empty()
-        });
+    #[track_caller]
+    fn assert_traces_grow(&self, traces: impl IntoIterator<Item = String>) {
+        let mut watch = RowWatch::begin(self, traces);
+        wait_until(|| observed(&watch.silent()).is_empty() || !self.violations().is_empty());
         self.assert_safe();
+
+        let silent = watch.silent();
         assert!(
             silent.is_empty(),
             "{silent:?} do not write:\n{}",

@@ -1,9 +1,10 @@
 /* The oracle of the tests of data. It knows nothing of Hoist.
  *
- *     NAME=… writer DIRECTORY=TRACE...
+ *     NAME=… [DISK=…] writer DIRECTORY=TRACE...
  *
  * It locks the file NAME in each directory and appends numbered rows. A row is acknowledged in /trace/NAME@TRACE once it is on
- * the disk. Whatever must not happen is noted in /trace/violations.
+ * the disk. Whatever must not happen is noted in /trace/violations. Where all machines see the same directory, DISK gives each
+ * its own file there.
  */
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -35,7 +36,8 @@ static void violation(const struct place *place, const char *what) {
 static void open_place(struct place *place, const char *name, char *argument) {
     char *trace_name = strchr(argument, '='), trace[256];
     *trace_name++ = 0;
-    snprintf(place->path, sizeof place->path, "%s/%s", argument, name);
+    const char *disk = getenv("DISK");
+    snprintf(place->path, sizeof place->path, "%s/%s%s", argument, name, disk ? disk : "");
     snprintf(trace, sizeof trace, "/trace/%s@%s", name, trace_name);
 
     place->data = open(place->path, O_RDWR | O_CREAT, 0666);

@@ -56,7 +56,7 @@ pub fn assert_restored(lab: &TestLab, name: &str, rows: &[impl ToString]) {
 
 /// Returns the nodes on which the managers report running tasks of a service, one entry for each task.
 pub fn reported_nodes(lab: &TestLab, service: &str) -> Vec<String> {
-    let list = ["service", "ps", "--format", "{{.Node}} {{.CurrentState}}", &format!("shop_{service}")];
+    let list = ["service", "ps", "--format", "{{.Node}} {{.CurrentState}}", service];
     let tasks = lab.on(MANAGERS[0], &list).stdout;
     let mut nodes: Vec<String> =
         tasks.lines().filter_map(|line| Some(line.split_once(" Running")?.0.to_owned())).collect();
@@ -101,9 +101,7 @@ pub fn converged(lab: &TestLab, jobs: &[String]) -> Result<(), String> {
     if let Some(job) = unfinished {
         return Err(format!("job {job} has not completed:\n{}", lab.on(MANAGERS[0], &["job", "show", job]).stdout));
     }
-    ["db", "writer", "anonymous", "directory", "web"]
-        .into_iter()
-        .try_for_each(|service| report_is_true(lab, service))?;
+    ["db", "writer", "web"].into_iter().try_for_each(|service| report_is_true(lab, service))?;
     web_runs_one_good_release(lab)?;
     match (0..NODES.len()).find(|node| !client::send(lab, *node, 0)) {
         Some(node) => Err(format!("the database does not answer through {}", NODES[node])),
@@ -113,7 +111,7 @@ pub fn converged(lab: &TestLab, jobs: &[String]) -> Result<(), String> {
 
 fn report_is_true(lab: &TestLab, service: &str) -> Result<(), String> {
     let real: Vec<&str> = containers(lab, service).into_iter().map(|(node, _)| node).collect();
-    let reported = reported_nodes(lab, service);
+    let reported = reported_nodes(lab, &format!("shop_{service}"));
     let list = ["service", "ls", "--format", "{{.Replicas}}", "-f", &format!("name=shop_{service}")];
     let replicas = lab.on(MANAGERS[0], &list).stdout;
     if real.is_empty() || real != reported || replicas.trim() != format!("{0}/{0}", real.len()) {

@@ -1,6 +1,7 @@
 //! A random operator: deploys releases, maintains nodes and causes faults in a lab, and checks the guarantees of
 //! docs/guides/recovery.md after each step and after each repair. `tests/soak` runs it with more seeds.
 
+mod all_kinds;
 mod checks;
 mod client;
 mod plan;

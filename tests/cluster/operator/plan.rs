@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use super::{MANAGERS, NODES, WORKERS};
+use super::{MANAGERS, NODES, WORKERS, all_kinds::MOVABLE};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quality {
@@ -33,6 +33,9 @@ pub enum Step {
     BackupContainer(Target),
     BackUpAndRestore,
     MoveDatabase(Target),
+    UpdateAllKinds { starts_first: bool, on: &'static str },
+    MoveKind { service: &'static str, to: Target },
+    StopSession,
     RestartDaemon(Target),
     StopDaemon(Target),
     PowerCut(Target),
@@ -65,7 +68,7 @@ pub fn round(rng: &mut Rng) -> Vec<Step> {
 }
 
 fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {
-    match rng.u8(..12) {
+    match rng.u8(..17) {
         0 => vec![Step::Up { on: manager(rng) }],
         1 => vec![Step::Scale(rng.usize(1..=4))],
         2 => vec![Step::Drain(target), Step::WaitSeconds(rng.u64(..4)), Step::Prune(target)],
@@ -76,6 +79,9 @@ fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {
         7 => vec![Step::PullEverywhere],
         8 => vec![Step::BackUpAndRestore],
         9 | 10 => vec![Step::MoveDatabase(target)],
+        11 | 12 => vec![Step::UpdateAllKinds { starts_first: rng.bool(), on: manager(rng) }],
+        13 | 14 => vec![Step::MoveKind { service: MOVABLE[rng.usize(..MOVABLE.len())], to: target }],
+        15 => vec![Step::StopSession],
         _ => vec![Step::Rejoin(WORKERS[rng.usize(..WORKERS.len())])],
     }
 }

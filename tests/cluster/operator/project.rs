@@ -1,5 +1,5 @@
-//! The project that the operator runs: a database on a local volume, a single writer on a shared volume, a service each with
-//! an anonymous volume and with a directory of the host, and a web service that gets the releases.
+//! The project that the operator runs: a database on a local volume, a single writer on a shared volume, and a web service
+//! that gets the releases.
 //!
 //! All machines of a lab see one file system. Containers leave their traces in one directory of it, where the checks read
 //! them without asking Hoist.
@@ -28,13 +28,6 @@ sh /trace/beat db &
 exec httpd -f -h /trace/www
 ";
 
-/// Only the very first start may find its data empty. All machines see the same directory, so each has its own file there.
-const KEEPER: &str =
-    "test ! -e /trace/places/$1 || test -e /data/$NODE || echo \"$1 started without its data\" >>/trace/violations
-touch /data/$NODE /trace/places/$1
-exec sh /trace/beat $1
-";
-
 const CHECK_VOLUME: &str = "test -s /data/rows || echo \"$1 started on an empty volume\" >>/trace/violations\n";
 
 pub fn traces(lab: &TestLab) -> PathBuf {
@@ -51,16 +44,12 @@ pub fn start_lab() -> TestLab {
     for directory in ["shop", "shared"] {
         fs::create_dir_all(lab.path().join(directory)).unwrap();
     }
-    for directory in ["beats", "finished", "places", "www/cgi-bin"] {
+    for directory in ["beats", "finished", "www/cgi-bin"] {
         fs::create_dir_all(traces(&lab).join(directory)).unwrap();
     }
-    for (name, text) in [
-        ("beat", BEAT),
-        ("www/cgi-bin/append", APPEND),
-        ("db", DATABASE),
-        ("keeper", KEEPER),
-        ("check-volume", CHECK_VOLUME),
-    ] {
+    for (name, text) in
+        [("beat", BEAT), ("www/cgi-bin/append", APPEND), ("db", DATABASE), ("check-volume", CHECK_VOLUME)]
+    {
         fs::write(traces(&lab).join(name), text).unwrap();
         fs::set_permissions(traces(&lab).join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -96,18 +85,6 @@ services:
     image: busybox
     command: sh /trace/beat writer
     volumes: ['shared:/shared', '{traces}:/trace']
-  anonymous:
-    <<: *common
-    image: busybox
-    command: sh /trace/keeper anonymous
-    environment: {{NODE: any}}
-    volumes: [/data, '{traces}:/trace']
-  directory:
-    <<: *common
-    image: busybox
-    command: sh /trace/keeper directory
-    environment: {{NODE: '{{{{.Node.Hostname}}}}'}}
-    volumes: ['./data:/data', '{traces}:/trace']
   web:
     <<: *common
     image: web:{number}

@@ -7,12 +7,15 @@ use std::{
 };
 
 use super::{
-    MANAGERS, NODES, checks,
+    MANAGERS, NODES, all_kinds, checks,
     client::Client,
     plan::{Quality, Step, Target},
     project,
 };
-use crate::support::{CommandOutput, HOIST, lab::TestLab, run, wait_until};
+use crate::{
+    data::kinds::{Release, SESSION, create_session},
+    support::{CommandOutput, HOIST, lab::TestLab, run, wait_until},
+};
 
 /// After how many seconds the operator interrupts a command, while something is broken and otherwise.
 const TIMEOUT_WITH_FAULTS: &str = "5";
@@ -23,6 +26,7 @@ pub struct Operator<'a> {
     client: &'a Client,
     last_release: u32,
     good_releases: Vec<u32>,
+    release_of_kinds: Release,
     /// How many jobs and restores were requested, successfully or not.
     submissions: u32,
     round: Round,
@@ -35,7 +39,8 @@ struct Round {
     homes: BTreeMap<&'static str, &'static str>,
     database_runs: usize,
     has_faults: bool,
-    has_moves: bool,
+    /// The volumes whose move was requested, each with a service that follows it.
+    moved: BTreeMap<String, String>,
     off: BTreeSet<&'static str>,
     drained: BTreeSet<&'static str>,
     /// The nodes whose containers had a reason to stop.
@@ -48,13 +53,25 @@ struct Round {
 impl<'a> Operator<'a> {
     /// Brings the first release up.
     pub fn deploy(lab: &'a TestLab, client: &'a Client) -> Self {
-        let mut operator =
-            Self { lab, client, last_release: 1, good_releases: vec![1], submissions: 0, round: Round::default() };
+        let mut operator = Self {
+            lab,
+            client,
+            last_release: 1,
+            good_releases: vec![1],
+            release_of_kinds: Release::default(),
+            submissions: 0,
+            round: Round::default(),
+        };
         operator.up(MANAGERS[0], 1, Quality::Good).ok();
+        all_kinds::save_images(lab);
+        operator.update_all_kinds(false, MANAGERS[0]).ok();
+        operator.manage(&create_session(lab.traces()).split(' ').collect::<Vec<_>>()).ok();
+
         operator
             .manage(&["backup", "target", "add", "offsite", &lab.path().join("offsite").display().to_string()])
             .ok();
         operator.wait_for(|| checks::converged(lab, &[]));
+        operator.wait_until_all_kinds_write();
         operator.begin_round();
         operator
     }
@@ -79,6 +96,9 @@ impl<'a> Operator<'a> {
             // They are refused while a job starts or uses the volume.
             Step::BackUpAndRestore => (self.back_up_and_restore(), true),
             Step::MoveDatabase(target) => (self.move_database(self.node(target)), true),
+            Step::MoveKind { service, to } => (self.move_kind(service, self.node(to)), true),
+            Step::UpdateAllKinds { starts_first, on } => (self.update_all_kinds(starts_first, on), false),
+            Step::StopSession => (self.manage(&["session", "stop", SESSION]), false),
             Step::Rejoin(node) => (self.rejoin(node), false),
             Step::WaitSeconds(seconds) => {
                 thread::sleep(Duration::from_secs(seconds));
@@ -132,10 +152,12 @@ impl<'a> Operator<'a> {
         for node in std::mem::take(&mut self.round.drained) {
             self.wait_for(|| succeeded(self.manage(&["node", "update", "--availability", "active", node])));
         }
-        if self.round.has_moves {
-            self.wait_for(|| self.database_has_settled());
+        for (volume, service) in &self.round.moved {
+            self.wait_for(|| self.has_settled(volume, service));
         }
         self.wait_for(|| checks::converged(self.lab, &self.round.jobs));
+        self.wait_until_all_kinds_write();
+
         if !self.round.interrupted.contains(self.round.homes["db"]) {
             let runs = checks::runs(self.lab, "db").len();
             assert_eq!(runs, self.round.database_runs, "the database was restarted without a reason");
@@ -157,7 +179,7 @@ impl<'a> Operator<'a> {
 
     fn begin_round(&mut self) {
         let home = |service: &'static str| {
-            let nodes = checks::reported_nodes(self.lab, service);
+            let nodes = checks::reported_nodes(self.lab, &format!("shop_{service}"));
             (service, NODES.into_iter().find(|node| nodes == [*node]).expect("the service has one task"))
         };
         let homes = BTreeMap::from(["db", "writer"].map(home));
@@ -172,18 +194,21 @@ impl<'a> Operator<'a> {
         });
         if let Err(why) = result {
             checks::assert_safe(self.lab, self.client);
-            let tasks = self.manage(&[
-                "service",
-                "ps",
-                "--no-trunc",
-                "shop_db",
-                "shop_writer",
-                "shop_anonymous",
-                "shop_directory",
-                "shop_web",
-            ]);
+            let services = self.manage(&["service", "ls", "-q"]).stdout;
+            let list: Vec<&str> = ["service", "ps", "--no-trunc"].into_iter().chain(services.lines()).collect();
+            let tasks = self.manage(&list);
             panic!("the cluster does not converge: {why}\n{}", tasks.stdout);
         }
+    }
+
+    fn wait_until_all_kinds_write(&self) {
+        let mut watch = all_kinds::watch_rows(self.lab, &self.release_of_kinds);
+        self.wait_for(|| {
+            // A session stays stopped after its machine has gone down.
+            succeeded(self.manage(&["session", "start", SESSION]))?;
+            let silent = watch.silent();
+            if silent.is_empty() { Ok(()) } else { Err(format!("{silent:?} do not write")) }
+        });
     }
 
     fn node(&self, target: Target) -> &'static str {
@@ -223,6 +248,15 @@ impl<'a> Operator<'a> {
             self.on(on, &["import", "-c", &format!("LABEL release={release}"), "root.tar", &image]);
         }
         self.on(on, &["compose", "-f", &project::compose_file(self.lab), "up", "-d"])
+    }
+
+    fn update_all_kinds(&mut self, starts_first: bool, on: &str) -> CommandOutput {
+        self.release_of_kinds.number += 1;
+        self.release_of_kinds.starts_first = starts_first;
+        let file = all_kinds::write_release(self.lab, &self.release_of_kinds);
+
+        self.on(on, &["load", "-i", all_kinds::IMAGES]);
+        self.on(on, &["compose", "-f", &file, "up", "-d"])
     }
 
     /// Returns to the newest revision of a good release before the present one.
@@ -275,15 +309,25 @@ impl<'a> Operator<'a> {
     }
 
     fn move_database(&mut self, node: &'static str) -> CommandOutput {
-        self.round.has_moves = true;
+        self.round.moved.insert("shop_data".into(), "shop_db".into());
         self.round.interrupted.insert(self.round.homes["db"]);
         self.manage(&["volume", "move", "shop_data", node])
     }
 
+    fn move_kind(&mut self, service: &str, node: &str) -> CommandOutput {
+        let data = self.manage(&["compose", "-p", all_kinds::PROJECT, "data", "--format", "{{.Service}} {{.Source}}"]);
+        let Some(volume) = data.stdout.lines().find_map(|line| line.strip_prefix(&format!("{service} "))) else {
+            return data;
+        };
+
+        self.round.moved.insert(volume.to_owned(), format!("{}_{service}", all_kinds::PROJECT));
+        self.manage(&["volume", "move", volume, node])
+    }
+
     /// A move goes on after its command was interrupted.
-    fn database_has_settled(&self) -> Result<(), String> {
-        let node = checks::reported_nodes(self.lab, "db").pop().ok_or("the database does not run")?;
-        let why = self.manage(&["volume", "move", "shop_data", &node]).stderr;
+    fn has_settled(&self, volume: &str, service: &str) -> Result<(), String> {
+        let node = checks::reported_nodes(self.lab, service).pop().ok_or(format!("{service} does not run"))?;
+        let why = self.manage(&["volume", "move", volume, &node]).stderr;
         if why.contains("there already") { Ok(()) } else { Err(why) }
     }
 

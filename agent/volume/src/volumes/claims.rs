@@ -190,7 +190,7 @@ impl VolumeStore {
     }
 
     fn absence_of_volume(&self, name: &str, mark: &DataMark) -> Option<Absence> {
-        let look = || match self.inspect(name) {
+        let find_absence = || match self.inspect(name) {
             // Without an identity, its record is older than claims, or was damaged.
             Ok(volume) if volume.mountpoint.is_dir() => {
                 (volume.identity.is_some() && volume.identity != mark.identity).then_some(Absence::OtherVolume)
@@ -198,10 +198,10 @@ impl VolumeStore {
             _ => Some(Absence::NoVolume),
         };
 
-        look()?;
+        find_absence()?;
         // Its disk may have been mounted since the daemon started.
         self.reload(name);
-        look()
+        find_absence()
     }
 
     /// Fails if a service has written to a volume of this name that is not there now.

@@ -146,6 +146,7 @@ impl VolumeStore {
         let describe = |entry: TrashEntry| DeletedVolume {
             bytes: self.size_in_trash(&entry),
             is_anonymous: read_record(&entry.dir).is_some_and(|volume| volume.anonymous),
+            service: entry.note.claims.first().map(|claim| claim.owner.service_name.clone()),
             id: entry.id,
             name: entry.note.name,
             cause: entry.note.cause,

@@ -33,6 +33,6 @@ fn warn_of_loss(cx: &Context, node: &str, left: &NodeData) {
     }
 
     for session in &left.sessions {
-        cx.printer.warn(format!("session {session} cannot start again: its files stay on {node}"));
+        cx.printer.warn(format!("session {session} cannot start again unless {node} joins again, which has its files"));
     }
 }

@@ -16,15 +16,16 @@ const DELETED_VOLUME_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "ID"),
         ("Name", "VOLUME NAME"),
+        ("Service", "SERVICE"),
         ("Node", "NODE"),
         ("Size", "SIZE"),
         ("Deleted", "DELETED"),
         ("DeletedAt", "DELETED AT"),
         ("Cause", "CAUSE"),
     ],
-    columns: "{{.ID}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Deleted}}\t{{.Cause}}",
+    columns: "{{.ID}}\t{{.Name}}\t{{.Service}}\t{{.Node}}\t{{.Size}}\t{{.Deleted}}\t{{.Cause}}",
     quiet: "{{.Name}}",
-    may_drop: &["Node", "Cause"],
+    may_drop: &["Service", "Node", "Cause"],
 };
 
 #[hoist_toolbox::boxed(local)]
@@ -36,6 +37,7 @@ pub async fn list(cx: &Context, args: LsArgs) -> CommandResult {
         ListRow::new()
             .set("ID", volume.id)
             .set("Name", volume.name)
+            .set("Service", volume.service.unwrap_or_default())
             .set("Node", volume.node_name)
             .set("Size", unit::format_bytes(volume.bytes))
             .set("Deleted", time::ago(volume.deleted.as_second()))

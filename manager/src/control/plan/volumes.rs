@@ -76,6 +76,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     nodes: planner.known.asked.iter().filter(|_| is_here).cloned().collect(),
                     generations: BTreeMap::new(),
                     vanished_from: None,
+                    empty_on: Vec::new(),
                     replaced_on: Vec::new(),
                 };
                 let id = volume.id.clone();

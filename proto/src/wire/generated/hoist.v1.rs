@@ -14,6 +14,9 @@ pub struct Inventory {
     /// JSON: the generations of the volumes that have been moved or restored, by name.
     #[prost(bytes = "vec", tag = "4")]
     pub volume_generations: ::prost::alloc::vec::Vec<u8>,
+    /// Those of the volumes that have no files, and that no service has claimed.
+    #[prost(string, repeated, tag = "5")]
+    pub empty_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportInventoryRequest {
@@ -238,6 +241,9 @@ pub struct SessionRequest {
     /// The ids that the machine had before it left a cluster or joined one.
     #[prost(string, repeated, tag = "7")]
     pub former_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// JSON: the owners of all its claims, so that no task is placed by an outdated one. Empty from older agents.
+    #[prost(bytes = "vec", tag = "8")]
+    pub claim_owners: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionMessage {
