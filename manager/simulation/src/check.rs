@@ -9,8 +9,8 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        Attachment, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job, NetworkAddresses, Node, Queue,
-        Secret, Service, ServiceLifecycle, ServiceMode, Task, TaskState,
+        Attachment, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job, NetworkAddresses, Node,
+        NodeState, Queue, Secret, Service, ServiceLifecycle, ServiceMode, Task, TaskState,
     },
 };
 use hoist_store::{Record, Tables};
@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct InvariantChecker {
     /// When each duplicated slot started running twice.
-    twice: BTreeMap<(String, u32), Instant>,
+    twice: BTreeMap<(String, String), Instant>,
     /// The last write that was checked on each manager.
     seen: BTreeMap<usize, u64>,
     leaders: BTreeMap<u64, usize>,
@@ -71,11 +71,11 @@ impl InvariantChecker {
     /// Checks that no slot runs twice on nodes that have their assignments.
     fn slots(&mut self, world: &SimulatedCluster) {
         let now = Instant::now();
-        let mut all: BTreeMap<(String, u32), Vec<(usize, SimulatedContainer)>> = BTreeMap::new();
+        let mut all: BTreeMap<(String, String), Vec<(usize, SimulatedContainer)>> = BTreeMap::new();
         for agent in &world.agents {
             let hears = agent.connected_since().is_some_and(|since| now - since > MAX_DUPLICATE_SLOT_TIME);
             for local in agent.running().into_iter().filter(|_| hears) {
-                let slot = (key_of(&local.task), local.task.slot);
+                let slot = (key_of(&local.task), slot_of(&local.task));
                 all.entry(slot).or_default().push((agent.number, local));
             }
         }
@@ -102,6 +102,14 @@ impl InvariantChecker {
 
 pub(crate) fn key_of(task: &Task) -> String {
     task.spec.container.labels.get(SIMULATION_KEY_LABEL).cloned().unwrap_or_default()
+}
+
+/// Returns a task's slot, which for a global service is its node.
+pub(crate) fn slot_of(task: &Task) -> String {
+    match &task.node {
+        Some(node) if task.slot == 0 => node.to_string(),
+        _ => task.slot.to_string(),
+    }
 }
 
 /// Checks that raft's members are exactly the managers, and that each of them is a voter.
@@ -264,15 +272,21 @@ fn lines(tables: &Tables) -> BTreeSet<String> {
 fn runs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
     let mut expected = BTreeSet::new();
     for service in tables.services().iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Running) {
-        if let ServiceMode::Replicated { replicas } = service.spec.mode {
-            let key = service.spec.task.container.labels.get(SIMULATION_KEY_LABEL).cloned().unwrap_or_default();
-            expected.extend((1..=replicas).map(|slot| (key.clone(), slot, service.spec_hash.clone())));
-        }
+        let ready = tables.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
+        let slots: Vec<String> = match service.spec.mode {
+            ServiceMode::Replicated { replicas } => (1..=replicas).map(|slot| slot.to_string()).collect(),
+            ServiceMode::Global => ready.map(|node| node.id.to_string()).collect(),
+            _ => Vec::new(),
+        };
+
+        let key = service.spec.task.container.labels.get(SIMULATION_KEY_LABEL).cloned().unwrap_or_default();
+        expected.extend(slots.into_iter().map(|slot| (key.clone(), slot, service.spec_hash.clone())));
     }
+
     let mut found = BTreeSet::new();
     for agent in &world.agents {
         for local in agent.running() {
-            let slot = (key_of(&local.task), local.task.slot, local.task.spec_hash.to_string());
+            let slot = (key_of(&local.task), slot_of(&local.task), local.task.spec_hash.to_string());
             if !found.insert(slot.clone()) {
                 return Err(format!("{} slot {} runs twice", slot.0, slot.1));
             }
@@ -282,7 +296,8 @@ fn runs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
         }
     }
     let reported = tables.tasks().iter().filter(|task| task.status.is_serving());
-    let reported: BTreeSet<_> = reported.map(|task| (key_of(task), task.slot, task.spec_hash.to_string())).collect();
+    let reported: BTreeSet<_> =
+        reported.map(|task| (key_of(task), slot_of(task), task.spec_hash.to_string())).collect();
     if let Some((key, slot, _)) = reported.symmetric_difference(&found).next() {
         return Err(format!("{key} slot {slot} is not in the state that the managers report"));
     }
@@ -290,7 +305,7 @@ fn runs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
         return Err(format!("{key} slot {slot} is running but should not be"));
     }
     if let Some((key, slot, _)) = expected.difference(&found).next() {
-        let tasks = tables.tasks().iter().filter(|task| key_of(task) == *key && task.slot == *slot);
+        let tasks = tables.tasks().iter().filter(|task| key_of(task) == *key && slot_of(task) == *slot);
         let tasks: Vec<String> =
             tasks.filter(|task| task.status.state < TaskState::Remove).map(|task| described(task)).collect();
         return Err(format!("{key} slot {slot} is not running ({})", tasks.join("; ")));

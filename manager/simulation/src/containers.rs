@@ -335,8 +335,10 @@ impl Machine for AgentIncarnation {
     }
 
     async fn inventory(&self) -> Option<Inventory> {
-        let volume = self.after(5).await.volume.named.map(|_| DATABASE_VOLUME.to_owned());
-        Some(Inventory { volumes: volume.into_iter().collect(), ..Inventory::default() })
+        let inside = self.after(5).await;
+        let mut volumes = claims::named_volumes(&inside.ledger);
+        volumes.extend(inside.volume.named.map(|_| DATABASE_VOLUME.to_owned()));
+        Some(Inventory { volumes: volumes.into_iter().collect(), ..Inventory::default() })
     }
 
     async fn wait_for_inventory(&self) {

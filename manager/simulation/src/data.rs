@@ -5,9 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_manager::control::{ControlApi, ControlError};
 use hoist_proto::protocol::Protocol;
-use hoist_proto::spec::{Claim, Mount, MountKind, Task, VolumePolicy};
+use hoist_proto::spec::{DataKind, Mount, MountKind, ServiceMode, Task, VolumePolicy};
 
-use crate::{check::key_of, claims::SHARED_DIRECTORY, client::service, world::SimulatedCluster};
+use crate::{
+    check::{key_of, slot_of},
+    claims::{SHARED_DIRECTORY, SLOT_PLACEHOLDER},
+    client::service,
+    world::SimulatedCluster,
+};
 
 /// A service with a volume on its node's disk.
 const DATABASE_SERVICE: &str = "database";
@@ -18,6 +23,12 @@ const SINGLE_WRITER_SERVICE: &str = "writer";
 const DIRECTORY_SERVICE: &str = "directory";
 const ANONYMOUS_SERVICE: &str = "anonymous";
 const SHARED_DIRECTORY_SERVICE: &str = "shared-directory";
+/// A service with a volume for each slot, one with two volumes, and one that mounts the second of those.
+const SLOTS_SERVICE: &str = "slots";
+const TWO_VOLUMES_SERVICE: &str = "two-volumes";
+const NEIGHBOUR_SERVICE: &str = "neighbour";
+/// A service with a directory on every node.
+const GLOBAL_SERVICE: &str = "global";
 /// The label with the number of a job's tasks.
 pub(crate) const TASK_COUNT_LABEL: &str = "simulation.tasks";
 
@@ -50,15 +61,21 @@ fn check_copies(world: &SimulatedCluster) -> Result<(), String> {
     if is_safe { Ok(()) } else { Err(format!("the volume had {writes} writes, and its copies are {volumes:?}")) }
 }
 
-/// Checks that a service has never run without the directory or the anonymous volume to which it had written.
+/// Checks that no slot has ever run without the local data to which it, or another user of a volume, had written.
 fn check_homes(world: &SimulatedCluster) -> Result<(), String> {
-    for service in [DIRECTORY_SERVICE, ANONYMOUS_SERVICE] {
-        let has_run = |claims: Vec<Claim>| claims.iter().any(|claim| claim.owner.service_name == service);
-        let homes = world.agents.iter().filter(|agent| has_run(agent.containers.claims()));
-
-        let homes: Vec<usize> = homes.map(|agent| agent.number).collect();
-        if homes.len() > 1 {
-            return Err(format!("{service} has written on agents {homes:?}"));
+    let mut homes: BTreeMap<String, usize> = BTreeMap::new();
+    for agent in &world.agents {
+        for claim in agent.containers.claims().iter().filter(|claim| claim.owner.service_name != GLOBAL_SERVICE) {
+            // The database's volume may move, and `check_copies` follows it.
+            for data in claim.data.iter().filter(|data| !data.is_shared && data.source != DATABASE_VOLUME) {
+                let name = if data.kind == DataKind::Volume { data.source.clone() } else { claim.owner.to_string() };
+                if let Some(other) = homes.insert(name, agent.number).filter(|other| *other != agent.number) {
+                    return Err(format!(
+                        "{data} of {} was written on agents {other} and {}",
+                        claim.owner, agent.number
+                    ));
+                }
+            }
         }
     }
     Ok(())
@@ -80,14 +97,23 @@ pub(crate) async fn create(control: &ControlApi) -> Result<(), ControlError> {
     }
 
     let directory = |path: &str| Mount { kind: MountKind::Bind, source: Some(path.into()), ..local_volume() };
-    for (name, mount) in [
-        (DIRECTORY_SERVICE, directory("/srv/data")),
-        (ANONYMOUS_SERVICE, Mount { source: None, ..local_volume() }),
-        (SHARED_DIRECTORY_SERVICE, directory(SHARED_DIRECTORY)),
+    let volume = |name: &str| Mount { source: Some(name.into()), target: format!("/{name}"), ..Mount::default() };
+    let per_slot = Mount { source: Some(format!("slot-{SLOT_PLACEHOLDER}")), ..local_volume() };
+    let replicated = |replicas| ServiceMode::Replicated { replicas };
+
+    for (name, mode, mounts) in [
+        (DIRECTORY_SERVICE, replicated(1), vec![directory("/srv/data")]),
+        (ANONYMOUS_SERVICE, replicated(1), vec![Mount { source: None, ..local_volume() }]),
+        (SHARED_DIRECTORY_SERVICE, replicated(1), vec![directory(SHARED_DIRECTORY)]),
+        (SLOTS_SERVICE, replicated(2), vec![per_slot]),
+        (TWO_VOLUMES_SERVICE, replicated(1), vec![volume("first"), volume("second")]),
+        (NEIGHBOUR_SERVICE, replicated(1), vec![volume("second")]),
+        (GLOBAL_SERVICE, ServiceMode::Global, vec![directory("/srv/node")]),
     ] {
         let mut spec = service(name, 1, false);
+        spec.mode = mode;
         spec.labels.insert(VolumePolicy::VOLUMES_LABEL.into(), "stay".into());
-        spec.task.container.mounts.push(mount);
+        spec.task.container.mounts = mounts;
         // The network's few addresses are for the other services to compete for.
         spec.task.container.networks.clear();
         control.create_service(spec).await?;
@@ -104,12 +130,12 @@ pub(crate) struct DataSafetyChecker {
 
 impl DataSafetyChecker {
     pub(crate) fn check(&mut self, world: &SimulatedCluster) -> Result<(), String> {
-        let mut running: BTreeMap<(String, u32), usize> = BTreeMap::new();
+        let mut running: BTreeMap<(String, String), usize> = BTreeMap::new();
         check_copies(world)?;
         check_homes(world)?;
         for agent in &world.agents {
             for task in agent.running().into_iter().map(|made| made.task).filter(must_run_once) {
-                if let Some(other) = running.insert((key_of(&task), task.slot), agent.number) {
+                if let Some(other) = running.insert((key_of(&task), slot_of(&task)), agent.number) {
                     return Err(format!("{} runs on agents {other} and {} at once", key_of(&task), agent.number));
                 }
             }
@@ -133,7 +159,6 @@ impl DataSafetyChecker {
 }
 
 fn must_run_once(task: &Task) -> bool {
-    task.spec.container.labels.contains_key(TASK_COUNT_LABEL)
-        || [DATABASE_SERVICE, SINGLE_WRITER_SERVICE, DIRECTORY_SERVICE, ANONYMOUS_SERVICE, SHARED_DIRECTORY_SERVICE]
-            .contains(&key_of(task).as_str())
+    let container = &task.spec.container;
+    container.labels.contains_key(TASK_COUNT_LABEL) || !container.mounts.is_empty()
 }
