@@ -112,3 +112,24 @@ fn drain_starts_the_replacement_task_first() {
     let other = if node == "w1" { "w2" } else { "w1" };
     assert!(shop.at(other, "ps").ok().contains("(healthy)"));
 }
+
+#[test]
+fn a_release_that_is_scaled_during_its_update_is_still_rolled_back() {
+    let shop = ShopLab::new(1, 0);
+    let file = "
+services:
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command: sh -c 'until test -e /crash; do sleep 0.1; done; exit 3'
+    environment: {RELEASE: good}
+    deploy: {update_config: {monitor: 10m, failure_action: rollback}}
+";
+    shop.up(file).ok();
+    shop.up(&file.replace("good", "broken")).ok();
+    shop.m1("service scale -d shop_web=2").ok();
+
+    shop.m1("exec -d shop-web-1 touch /crash").ok();
+    shop.wait_for("m1", "compose exec -T --index 2 web env", "RELEASE=good");
+}

@@ -163,6 +163,7 @@ impl EngineError {
                 | hoist_volume::Error::Claimed { .. }
                 | hoist_volume::Error::Missing { .. }
                 | hoist_volume::Error::NameTaken(_)
+                | hoist_volume::Error::Superseded { .. }
                 | hoist_volume::Error::Exists(_)
                 | hoist_volume::Error::Sealed { .. } => K::Conflict,
                 hoist_volume::Error::Invalid(_) => K::InvalidParameter,

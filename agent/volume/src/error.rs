@@ -52,6 +52,14 @@ pub enum Error {
     /// A deleted volume cannot get its name back.
     #[error("volume {0} exists; remove it first, or give the deleted one another name with --as")]
     NameTaken(String),
+    /// A deleted anonymous volume would take the place of its successor.
+    #[error("service {service} has had a new volume at {target} since; give the deleted one a name with --as")]
+    Superseded {
+        /// The service's name.
+        service: String,
+        /// The path in the container.
+        target: String,
+    },
     /// The driver does not exist. Docker's clients recognise the error by its first words.
     #[error("error looking up volume plugin {0}: plugin {0:?} not found: the only driver is \"local\"")]
     NoDriver(String),

@@ -1,6 +1,9 @@
 //! The data of services: where it is, and the orders that give it up.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::{
     Json,
@@ -211,16 +214,19 @@ fn is_only_machine(state: &ApiState) -> bool {
 /// Lets a project's services start without the paths that a developer has deleted, which is a usual way to start afresh.
 /// Only a user's command on a single machine counts as that. Returns a notice for each path.
 pub(super) async fn accept_deleted_paths(state: &ApiState, project: String) -> Vec<String> {
-    let is_chosen = move |claim: &Claim| claim.project.as_ref() == Some(&project);
     let volumes = state.engine.volumes().clone();
-    let has_path = |claim: &Claim| is_chosen(claim) && claim.all_data().any(|data| !data.kind.is_volume());
-    if !volumes.claims().iter().any(has_path) || !is_only_machine(state) {
+    let mut claims = volumes.claims();
+    claims.retain(|claim| claim.project.as_ref() == Some(&project));
+    let paths = claims.iter().flat_map(Claim::all_data).filter(|data| !data.kind.is_volume());
+    let paths: BTreeSet<String> = paths.map(|data| data.source.clone()).collect();
+    if paths.is_empty() || !is_only_machine(state) {
         return Vec::new();
     }
 
+    // The claims of other projects on these paths would keep this one from starting.
     let mut ended = blocking(move || {
         volumes.end_claims("a user has deleted it", |claim, data| {
-            is_chosen(claim) && volumes.absence(&claim.owner, data) == Some(Absence::Deleted)
+            paths.contains(&data.source) && volumes.absence(&claim.owner, data) == Some(Absence::Deleted)
         })
     })
     .await;

@@ -7,13 +7,19 @@ use axum::{
     extract::{Path, State as With},
 };
 use futures_util::future::join_all;
-use hoist_engine::EventActor;
+use hoist_engine::{EventActor, NewVolume};
 use hoist_manager::control::ControlApi;
 use hoist_proto::spec::{DeletedVolume, DeletedVolumeList, DeletionCause, Node, VolumeStep};
 use hoist_toolbox::{blocking, chain};
 
-use super::data::{ask_node, reachable_nodes};
-use crate::{ApiState, docker::volumes::with_volumes, error::ApiError, params::QueryParams};
+use super::{
+    data::{ask_node, reachable_nodes},
+    node_reports::is_own,
+};
+use crate::{
+    ApiState, docker::volumes::with_volumes, dto::volume::VolumeList, error::ApiError, params::QueryParams,
+    proxy::fetch,
+};
 
 /// How often a trash that is not empty is compared with the disk's free space.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -71,9 +77,9 @@ impl ClusterTrash {
     }
 
     /// Returns the latest volume with this name or id, and then the copies that other nodes have deleted with it.
-    fn latest(self, wanted: &str) -> Vec<(Node, DeletedVolume)> {
+    fn latest(&self, wanted: &str) -> Vec<(Node, DeletedVolume)> {
         let mut found: Vec<(Node, DeletedVolume)> = Vec::new();
-        for (node, volume) in self.volumes.into_iter().filter(|(_, volume)| volume.is_named(wanted)) {
+        for (node, volume) in self.volumes.iter().filter(|(_, volume)| volume.is_named(wanted)).cloned() {
             let belongs = found.first().is_none_or(|(_, first)| {
                 [first.cause, volume.cause] == [DeletionCause::Down; 2]
                     && first.deleted.as_second() - volume.deleted.as_second() <= ONE_DELETION_SECONDS
@@ -105,14 +111,24 @@ pub async fn undelete(
     params: QueryParams,
 ) -> Result<Json<String>, ApiError> {
     let new_name = params.text("as").map(str::to_owned);
-    let Some(control) = state.member.control() else { return Ok(Json(undelete_here(&state, wanted, new_name).await?)) };
+    let Some(control) = state.member.control() else {
+        return Ok(Json(undelete_on_worker(&state, wanted, new_name).await?));
+    };
 
-    let mut copies = ClusterTrash::read(&state, &control).await?.latest(&wanted);
-    let Some((_, latest)) = copies.first() else { return Err(hoist_volume::Error::NotDeleted(wanted).into()) };
+    let trash = ClusterTrash::read(&state, &control).await?;
+    let mut copies = trash.latest(&wanted);
+    let Some((node, latest)) = copies.first() else { return Err(hoist_volume::Error::NotDeleted(wanted).into()) };
+    if let Some(silence) = trash.warnings.first().filter(|_| latest.id != wanted) {
+        return Err(ApiError::unavailable(format!(
+            "{silence}, and it may have a later {wanted}; to take the one of node {}, name its id: {}",
+            node.display_name(),
+            latest.id
+        )));
+    }
+
     let name = new_name.clone().unwrap_or_else(|| latest.name.clone());
     let is_anonymous = latest.is_anonymous && new_name.is_none();
-    let is_taken = control.node_of_volume(&name).is_some() || is_anonymous && !control.data_named(&name).is_empty();
-    if state.member.is_active() && is_taken {
+    if state.member.is_active() && is_on_any_node(&state, &control, &name).await {
         return Err(hoist_volume::Error::NameTaken(name).into());
     }
     if new_name.is_some() {
@@ -131,6 +147,32 @@ pub async fn undelete(
         let _ = tokio::time::timeout(CLAIM_TIMEOUT, wait_for_claim(&control, &name)).await;
     }
     Ok(Json(name))
+}
+
+/// Asks the nodes themselves: the records also name a node on which a task only expects the volume.
+async fn is_on_any_node(state: &ApiState, control: &ControlApi, name: &str) -> bool {
+    let has_volume = async |node: &Node| {
+        if is_own(state, node) {
+            return state.engine.volumes().inspect(name).is_ok();
+        }
+        match fetch::json::<VolumeList>(state, node, "/volumes").await {
+            Ok(list) => list.volumes.iter().any(|volume| volume.name == name),
+            Err(_) => control.volumes_on(&node.id).iter().any(|known| known == name),
+        }
+    };
+
+    let nodes = control.nodes();
+    join_all(nodes.iter().map(has_volume).collect::<Vec<_>>()).await.contains(&true)
+}
+
+async fn undelete_on_worker(state: &ApiState, wanted: String, new_name: Option<String>) -> Result<String, ApiError> {
+    let deleted = with_volumes(state, |store| Ok(store.deleted())).await?;
+    let own_name = deleted.iter().find(|volume| volume.is_named(&wanted)).map(|volume| &volume.name);
+    if let Some(name) = new_name.as_ref().or(own_name) {
+        // Refuses a second volume of this name in the cluster.
+        state.engine.check_new_volume(name, NewVolume::Filled).await?;
+    }
+    undelete_here(state, wanted, new_name).await
 }
 
 async fn wait_for_claim(control: &ControlApi, volume: &str) {

@@ -52,6 +52,8 @@ pub struct SimulationSetup {
     pub notes_get_lost: bool,
     /// Whether the database's volume is moved between the agents all the time.
     pub moves_volume: bool,
+    /// The chance, in thousandths, that most managers are destroyed in the end, and the cluster is recovered from the rest.
+    pub majority_loss_permille: u32,
 }
 
 impl Default for SimulationSetup {
@@ -63,6 +65,7 @@ impl Default for SimulationSetup {
             disks_lie: false,
             notes_get_lost: false,
             moves_volume: false,
+            majority_loss_permille: 300,
         }
     }
 }

@@ -227,7 +227,7 @@ impl SimulatedCluster {
             tokio::task::spawn_local(faults::drop_notifications(self.clone()));
         }
         self.live(setup.faults, &mut watch).await;
-        if self.machines.len() > 2 && self.chance.with_permille(300) {
+        if self.machines.len() > 2 && self.chance.with_permille(setup.majority_loss_permille) {
             membership::lose_majority(self).await;
             self.live(setup.faults / 3, &mut watch).await;
         }

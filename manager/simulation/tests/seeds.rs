@@ -26,8 +26,14 @@ fn all_hold(setup: &SimulationSetup, seeds: RangeInclusive<u64>) -> SimulationCo
 
 #[test]
 fn invariants_hold_for_sample_seeds() {
-    let seen = all_hold(&short(), 1..=4);
-    assert!(seen.faults > 0 && seen.forced > 0 && seen.jobs > 0 && seen.operations > 0, "{seen:?}");
+    let seen = all_hold(&short(), 1..=3);
+    assert!(seen.faults > 0 && seen.jobs > 0 && seen.operations > 0, "{seen:?}");
+}
+
+#[test]
+fn invariants_hold_after_the_loss_of_the_majority() {
+    let seen = all_hold(&SimulationSetup { majority_loss_permille: 1000, ..short() }, 4..=4);
+    assert_eq!(seen.forced, 1);
 }
 
 #[test]

@@ -307,10 +307,23 @@ pub(super) fn changed(
     if attached(&spec) != attached(&there.spec) {
         resolve::resolve(tx, &mut spec)?;
     }
+
     let mut service = there.clone();
-    service.previous = Some(Box::new(there.spec.clone()));
     service.spec_hash = spec_hash(&spec);
     service.spec = spec;
+
+    // A change that replaces no task, such as scaling, must neither end the watch over a release nor become what it is rolled
+    // back to.
+    let state = there.update.as_ref().map(|update| update.state);
+    let is_under_way = matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted));
+    if is_under_way && service.spec_hash == there.spec_hash {
+        if let Some(previous) = service.previous.as_mut().filter(|_| service.spec.mode != there.spec.mode) {
+            previous.mode = service.spec.mode;
+        }
+        return Ok(service);
+    }
+
+    service.previous = Some(Box::new(there.spec.clone()));
     // A paused update continues when the service is written again.
     let unfinished = there.update.as_ref().is_some_and(|update| update.completed.is_none());
     service.update = (unfinished || service.spec_hash != there.spec_hash).then(|| UpdateStatus {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
-    spec::{Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, SessionFiles, Task},
+    spec::{Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, SessionFiles, Task, TaskState},
     unit::{format_bytes_binary, parse_bytes},
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -13,7 +13,7 @@ use hoist_store::{StoreError, Tables, Tx};
 use super::JobRequestError;
 use crate::{
     protocol_version,
-    tasks::{may_be_running, node_name, orphan_tasks},
+    tasks::{may_be_running, node_name},
 };
 
 const DEFAULT_MAX_SESSIONS: u32 = 10;
@@ -108,10 +108,15 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result
     };
 
     for (id, service) in tx.jobs().iter().filter_map(files_there).collect::<Vec<_>>() {
-        // The machine has stopped the container when it left. With its task, it can remove it later.
-        orphan_tasks(tx, former, "its node has left the cluster", |_, task| task.service == service)?;
         for task in tx.tasks_of(&service).map(|task| task.id.clone()).collect::<Vec<_>>() {
-            tx.modify::<Task>(&task, |task| task.node = Some(node.clone()))?;
+            tx.modify::<Task>(&task, |task| {
+                // With the task, the node can remove the container later. It has stopped that when it left.
+                task.node = Some(node.clone());
+                if !task.status.state.is_final() || task.status.state == TaskState::Orphaned {
+                    task.status.state = TaskState::Failed;
+                    task.status.interrupted = true;
+                }
+            })?;
         }
 
         tx.modify::<Job>(&id, |job| {
@@ -127,14 +132,14 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result
 /// Returns why the cluster no longer has a session's files. It then does not start, as an empty one would hide the loss.
 pub(crate) fn why_files_are_lost(tables: &Tables, job: &Job) -> Option<String> {
     let files = job.status.files.as_ref()?;
-    let what = if tables.nodes().get(&files.node).is_none() {
-        "node"
-    } else if tables.tasks_of(&files.service).all(|task| task.status.container_id.as_ref() != Some(&files.container)) {
-        "container"
-    } else {
-        return None;
-    };
-    Some(format!("the {what} with its files was removed; to start afresh, remove the session and create it again"))
+    let afresh = "to start afresh, remove the session and create it again";
+    if tables.nodes().get(&files.node).is_none() {
+        return Some(format!("the node with its files was removed; join that machine again, or {afresh}"));
+    }
+
+    let mut tasks = tables.tasks_of(&files.service);
+    let has_container = tasks.any(|task| task.status.container_id.as_ref() == Some(&files.container));
+    (!has_container).then(|| format!("the container with its files was removed; {afresh}"))
 }
 
 /// Returns the files of a session that does not run, if there are none to wait for: they are empty, and their node is away.

@@ -318,3 +318,53 @@ fn a_volume_of_the_same_name_replaces_a_lost_one_only_when_it_has_files() {
     shop.at(other, "volume import shop_data -i data.tar").ok();
     assert_eq!(shop.rows(), rows);
 }
+
+#[test]
+fn undelete_takes_no_outdated_copy_and_makes_no_second_one() {
+    let shop = ShopLab::new(1, 2);
+    shop.up(DATABASE_YAML).ok();
+    let former = shop.node_of("shop_db");
+    let home = if former == "w1" { "w2" } else { "w1" };
+    shop.m1(&format!("volume move shop_data {home}")).ok();
+    shop.m1("compose exec -T db sh -c 'echo moved >/data/rows'").ok();
+    shop.m1("down -v").ok();
+
+    shop.lab(&["stop", home]).ok();
+    assert!(shop.m1("volume undelete shop_data").fails(1).contains("may have a later shop_data"));
+    shop.lab(&["start", home]).ok();
+
+    // The managers now expect the volume on a node that lacks it.
+    let external = DATABASE_YAML.replace("{data: {}}", "{data: {external: true, name: shop_data}}");
+    shop.up(&external).fails(1);
+    assert!(wait_until(|| shop.m1("volume undelete shop_data").code == 0));
+    assert_eq!(shop.rows(), "moved\n");
+
+    assert!(shop.at(&former, "volume undelete shop_data").fails(1).contains(&format!("is on node {home}")));
+    shop.m1("down").ok();
+    assert!(shop.m1("volume undelete shop_data").fails(1).contains("exists"));
+}
+
+#[test]
+fn start_leaves_a_renamed_service_stopped() {
+    let shop = one_machine(&serde_json::json!({}));
+    shop.m1("compose stop").ok();
+    shop.up(&COUNTING_YAML.replace("  db:", "  renamed:")).ok();
+
+    shop.m1("compose start").ok();
+    assert_eq!(shop.m1("ps --format {{.Names}}").ok(), "shop-renamed-1\n");
+}
+
+#[test]
+fn a_session_that_runs_while_its_machine_joins_again_continues_and_leaves_nothing_behind() {
+    let shop = ShopLab::new(1, 1);
+    let command = "sh -c 'echo start >>/starts; exec sleep 1000'";
+    shop.m1(&format!("session create notes --constraint node.hostname==w1 busybox {command}")).ok();
+    let starts = || shop.shell("w1", "hoist exec $(hoist ps -q) cat /starts").stdout;
+    assert!(wait_until(|| starts() == "start\n"));
+
+    shop.at("w1", "swarm leave --force").ok();
+    shop.join("w1");
+    assert!(wait_until(|| starts() == "start\nstart\n"));
+    shop.m1("session rm --force notes").ok();
+    assert!(wait_until(|| shop.at("w1", "ps -aq").ok().is_empty()));
+}

@@ -2,7 +2,10 @@
 
 use std::{cmp::Reverse, path::PathBuf, sync::Arc};
 
-use hoist_proto::spec::{Claim, Mount, MountKind, OtherWriter};
+use hoist_proto::{
+    id::ServiceId,
+    spec::{Claim, Mount, MountKind, OtherWriter},
+};
 use hoist_toolbox::blocking;
 use hoist_volume::PendingClaim;
 
@@ -35,7 +38,11 @@ impl EngineInner {
         }
 
         let volumes = self.options.volumes.clone();
-        Ok(blocking(move || volumes.check_claimed_data(claimant.as_ref(), &mounts)).await?)
+        let containers = self.registry.all();
+        let has_container = move |service: &ServiceId| {
+            containers.iter().any(|handle| handle.record().claimant().is_some_and(|claim| claim.service == *service))
+        };
+        Ok(blocking(move || volumes.check_claimed_data(claimant.as_ref(), &mounts, has_container)).await?)
     }
 
     fn written_paths(&self, mounts: &[Mount]) -> Vec<PathBuf> {

@@ -1,15 +1,16 @@
 //! Records what services write on this node, and checks that it is still there before they start again.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashSet},
     fmt,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use hoist_proto::spec::{
-    Claim, ClaimOwner, DataFinding, DataKind, Mount, MountKind, WrittenData, bound_directory, is_system_path,
+use hoist_proto::{
+    id::ServiceId,
+    spec::{Claim, ClaimOwner, DataFinding, DataKind, Mount, MountKind, WrittenData, bound_directory, is_system_path},
 };
 use hoist_toolbox::shared_fs::is_on_shared_file_system;
 
@@ -218,29 +219,45 @@ impl VolumeStore {
         }
     }
 
-    /// Checks that a container with these mounts would find what has been written there. `claimant` is its owner.
+    /// Checks that a container with these mounts would find what has been written there. `claimant` is its owner, and
+    /// `has_container` says whether another service has a container on this node.
     ///
     /// # Errors
     /// [`Error::Missing`].
-    pub fn check_claimed_data(&self, claimant: Option<&Claim>, mounts: &[Mount]) -> Result<(), Error> {
+    pub fn check_claimed_data(
+        &self,
+        claimant: Option<&Claim>,
+        mounts: &[Mount],
+        has_container: impl Fn(&ServiceId) -> bool,
+    ) -> Result<(), Error> {
         for name in mounts.iter().filter_map(Mount::named_volume) {
             self.check_claimed_volume(name)?;
         }
 
         let Some(claimant) = claimant else { return Ok(()) };
-        let Some(entry) = self.inner.ledger.get(&claimant.owner) else { return Ok(()) };
-        let claim = &entry.claim;
-        let mounted: Vec<WrittenData> = mounts.iter().filter_map(|mount| self.written_data(mount)).collect();
-
-        for data in claim.data.iter().filter(|data| mounted.iter().any(|own| own.source == data.source)) {
-            match self.absence(&claim.owner, data) {
-                // Between `down` and `up`, deleting a directory is the usual way to start afresh.
-                Some(Absence::Deleted) if claim.service != claimant.service => {}
-                Some(absence) => return Err(missing(claim, data, absence)),
-                None => {}
+        for mounted in mounts.iter().filter_map(|mount| self.written_data(mount)) {
+            for entry in self.claims_to_check(claimant, &mounted.source) {
+                let claim = &entry.claim;
+                let Some(data) = claim.data.iter().find(|data| data.source == mounted.source) else { continue };
+                match self.absence(&claim.owner, data) {
+                    // Between `down` and `up`, deleting a directory is the usual way to start afresh.
+                    Some(Absence::Deleted) if claim.service != claimant.service && !has_container(&claim.service) => {}
+                    Some(absence) => return Err(missing(claim, data, absence)),
+                    None => {}
+                }
             }
         }
         Ok(())
+    }
+
+    /// Returns the owner's own claim on a source, and one of each other service. Its replicas all have found the same.
+    fn claims_to_check(&self, claimant: &Claim, source: &str) -> Vec<Arc<LedgerEntry>> {
+        let mut entries = self.inner.ledger.with_source(source);
+        entries.sort_by_key(|entry| entry.claim.owner != claimant.owner);
+
+        let mut services = HashSet::new();
+        entries.retain(|entry| services.insert(entry.claim.service.clone()));
+        entries
     }
 
     /// Ends the claims on the data that `is_given_up` selects, and returns that. It deletes nothing.

@@ -159,7 +159,7 @@ impl VolumeStore {
     /// Brings back the latest deleted volume with this name or id, optionally under a new name.
     ///
     /// # Errors
-    /// [`Error::NotDeleted`] and [`Error::NameTaken`].
+    /// [`Error::NotDeleted`], [`Error::NameTaken`] and [`Error::Superseded`].
     pub fn undelete(&self, wanted: &str, new_name: Option<&str>) -> Result<Volume, Error> {
         let mut entries = self.entries();
         let found = self.trash().into_iter().rfind(|entry| entry.id == wanted || entry.note.name == wanted);
@@ -171,6 +171,9 @@ impl VolumeStore {
 
         // Under another name it is a plain volume: no project's, and no copy that competes with the original.
         let is_same = name == note.name;
+        let claims = if is_same { note.claims } else { Vec::new() };
+        claims.iter().try_for_each(|claim| self.check_not_superseded(claim))?;
+
         let recorded = read_record(&dir).filter(|_| is_same);
         let mut volume = recorded.unwrap_or_else(|| new_volume(name.to_owned(), VolumeSpec::default()));
         volume.anonymous = volume.labels.contains_key(ANONYMOUS_LABEL);
@@ -188,10 +191,18 @@ impl VolumeStore {
 
         tracing::info!(volume = name, "brought a deleted volume back");
         self.accept_volume(name);
-        for claim in note.claims.iter().filter(|_| is_same) {
+        for claim in &claims {
             self.add_to_claim(claim);
         }
         Ok(volume)
+    }
+
+    fn check_not_superseded(&self, deleted: &Claim) -> Result<(), Error> {
+        let Some(now) = self.claim_of(&deleted.owner) else { return Ok(()) };
+        match now.all_data().find(|new| deleted.all_data().any(|old| new.replaces(old))) {
+            Some(new) => Err(Error::Superseded { service: now.owner.service_name.clone(), target: new.target.clone() }),
+            None => Ok(()),
+        }
     }
 
     /// Drops what is older than a day, and then the oldest entries while the disk needs the space. Returns whether any

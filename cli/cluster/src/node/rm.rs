@@ -20,10 +20,15 @@ pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
 }
 
 fn warn_of_loss(cx: &Context, node: &str, left: &NodeData) {
-    for DataSummary { owner, data, .. } in left.data.iter().filter(|one| one.is_kept && one.owner.slot != 0) {
+    for DataSummary { owner, data, last_backup, .. } in
+        left.data.iter().filter(|one| one.is_kept && one.owner.slot != 0)
+    {
         let source = data.short_source();
         let restore = match data.kind {
-            DataKind::Volume => format!("restore it with \"hoist backup restore {source}\", or "),
+            DataKind::Volume if last_backup.is_some() => {
+                format!("restore it with \"hoist backup restore {source}\", or ")
+            }
+            DataKind::Volume => format!("bring a copy with \"hoist volume import {source}\", or "),
             _ => String::new(),
         };
         cx.printer.warn(format!(

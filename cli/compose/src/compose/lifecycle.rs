@@ -188,9 +188,12 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
     if args.dry_run {
         return print_dry_run(context, &known, &start.services, "start").await;
     }
+
+    // An orphan may be one of the file's services under its former name, with the same data.
+    let left_alone = [known.inactive(), known.orphans(context).await?].concat();
     let options = StartOptions {
         services: start.services.clone(),
-        inactive: known.inactive(),
+        inactive: left_alone,
         wait: start.wait,
         wait_timeout: start.wait_timeout.map(Duration::from_secs),
     };

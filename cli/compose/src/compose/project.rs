@@ -188,6 +188,15 @@ impl ResolvedProject {
         self.project.iter().flat_map(|project| project.disabled_services.keys().cloned()).collect()
     }
 
+    /// Returns the project's services that the files do not define, if there are files.
+    pub async fn orphans(&self, context: &Context) -> Result<Vec<String>, Failure> {
+        let Some(project) = &self.project else { return Ok(Vec::new()) };
+        let Some(records) = records(context, &self.name).await? else { return Ok(Vec::new()) };
+
+        let names = records.services.iter().filter_map(|service| name_in_file(&service.spec));
+        Ok(names.filter(|name| !defines(project, name)).cloned().collect())
+    }
+
     /// Returns the containers of these services, or of all but the inactive ones.
     pub async fn containers(
         &self,
@@ -284,12 +293,17 @@ pub async fn records(context: &Context, project: &str) -> Result<Option<ProjectD
 
 /// Returns whether the loaded files are in a running project's directory, or define all of its services.
 fn is_file_of(project: &Project, records: &ProjectDetail) -> bool {
-    let mut specs = records.services.iter().map(|service| &service.spec);
-    let is_defined = |spec: &ServiceSpec| {
-        let name = spec.task.container.labels.get(PRE_START_OF).or(spec.compose.as_ref().map(|origin| &origin.service));
-        name.is_none_or(|name| project.services.contains_key(name) || project.disabled_services.contains_key(name))
-    };
-    project.working_dir == Path::new(&records.summary.working_dir) || specs.all(is_defined)
+    let mut names = records.services.iter().filter_map(|service| name_in_file(&service.spec));
+    project.working_dir == Path::new(&records.summary.working_dir) || names.all(|name| defines(project, name))
+}
+
+/// Returns the name of a service in its file; for a `pre_start` step, that of the service that it prepares.
+fn name_in_file(spec: &ServiceSpec) -> Option<&String> {
+    spec.task.container.labels.get(PRE_START_OF).or(spec.compose.as_ref().map(|origin| &origin.service))
+}
+
+fn defines(project: &Project, service: &str) -> bool {
+    project.services.contains_key(service) || project.disabled_services.contains_key(service)
 }
 
 /// Returns the error for an unknown service, with the closest existing name as a hint.

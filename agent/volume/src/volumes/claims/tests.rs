@@ -38,7 +38,7 @@ impl Node {
     }
 
     fn absence(&self, mount: &Mount) -> Option<Absence> {
-        match self.store.check_claimed_data(Some(&self.claimant), std::slice::from_ref(mount)) {
+        match self.store.check_claimed_data(Some(&self.claimant), std::slice::from_ref(mount), |_| false) {
             Ok(()) => None,
             Err(Error::Missing { absence, .. }) => Some(absence),
             Err(error) => panic!("{error}"),
@@ -91,6 +91,22 @@ fn a_claimed_directory_may_be_emptied_or_copied_but_not_be_gone() {
 }
 
 #[test]
+fn another_service_does_not_create_a_claimed_directory_again() {
+    let node = Node::new();
+    let directory = node.root.path().join("directory");
+    let mounts = [Mount { kind: MountKind::Bind, source: Some(directory.display().to_string()), ..Mount::default() }];
+    fs::create_dir(&directory).unwrap();
+    node.store.record_claim(node.claimant.clone(), &mounts).keep();
+    fs::remove_dir(&directory).unwrap();
+
+    let owner = ClaimOwner { service_name: "blog_web".into(), slot: 1 };
+    let other = Claim { owner, service: ServiceId::random(), ..node.claimant.clone() };
+    let check = |has_container| node.store.check_claimed_data(Some(&other), &mounts, |_| has_container);
+    assert!(matches!(check(true), Err(Error::Missing { .. })));
+    check(false).unwrap();
+}
+
+#[test]
 fn a_start_that_fails_claims_nothing() {
     let node = Node::new();
     let source = Some(node.root.path().display().to_string());
@@ -129,5 +145,18 @@ fn an_anonymous_volume_comes_back_from_the_trash_with_its_claim() {
     let volume = node.store.undelete(&name, None).unwrap();
     assert_eq!(fs::read_to_string(volume.mountpoint.join("rows")).unwrap(), "kept");
     assert!(volume.anonymous);
+    assert_eq!(node.store.claims(), claims);
+}
+
+#[test]
+fn an_anonymous_volume_from_the_trash_does_not_displace_its_successor() {
+    let node = Node::new();
+    let deleted = node.written_volume("").source.unwrap();
+    node.store.delete(&deleted, DeletionCause::Down, &ClaimHolders::none()).unwrap();
+    node.written_volume("");
+    let claims = node.store.claims();
+
+    assert!(matches!(node.store.undelete(&deleted, None), Err(Error::Superseded { .. })));
+    node.store.undelete(&deleted, Some("before")).unwrap();
     assert_eq!(node.store.claims(), claims);
 }
