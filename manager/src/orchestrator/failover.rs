@@ -49,7 +49,10 @@ pub(super) fn starts_first(context: &ReconcileContext<'_>, service: &Service, ta
 /// Replaces a task that cannot stay on its node; returns whether it did.
 pub(super) fn evacuate(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) -> bool {
     let tables = context.tables;
-    let Some(cause) = displaced(tables, service, task).filter(|_| !is_done(service, task)) else { return false };
+    // A global service's task names its node before it is placed. Its successor would name the same one, without end.
+    let may_leave = task.status.state >= TaskState::Assigned && !is_done(service, task);
+    let Some(cause) = displaced(tables, service, task).filter(|_| may_leave) else { return false };
+
     let can_overlap = slot.node.is_none() && task.status.is_serving() && !placement::is_bound_to_nodes(tables, task);
     if !(can_overlap && starts_first(context, service, task)) {
         context.decision.set_desired_state(task, TaskState::Shutdown, cause);

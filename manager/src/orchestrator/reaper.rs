@@ -33,7 +33,9 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service) {
     let mut forget: Vec<(&Task, &str)> = Vec::new();
     for task in tables.tasks_of(&service.id) {
         let desired = desired_now(task, &context.decision.steps);
-        let unseen = task.node.is_none() && desired > TaskState::Running;
+        // A global service's task has its node from the beginning, but that only hears of it once it is assigned.
+        let is_unplaced = task.node.is_none() || task.slot == 0 && task.status.state < TaskState::Assigned;
+        let unseen = is_unplaced && desired > TaskState::Running;
         if is_unreachable(tables, task) && is_exclusive(tables, task) {
             // The task's record keeps other tasks from starting until it has provably stopped.
             continue;
