@@ -7,7 +7,7 @@ use std::{
 
 use hoist_proto::{
     clock::Clock,
-    spec::{HealthState, Service, ServiceLifecycle, Task, TaskState},
+    spec::{Availability, HealthState, Node, NodeState, Service, ServiceLifecycle, Task, TaskState},
 };
 use hoist_store::StoreError;
 use proptest::prelude::*;
@@ -301,6 +301,30 @@ async fn tasks_of_a_down_node_are_rescheduled() {
     assert_eq!(counts.get(&("demo_web".into(), true)), None);
     assert_eq!(counts.get(&("demo_web".into(), false)), Some(&4));
     assert_eq!(counts.get(&("demo_agent".into(), false)), Some(&1));
+}
+
+#[tokio::test]
+async fn a_global_service_returns_to_a_node_that_was_drained_before_a_new_leader_heard_from_it() {
+    let world = TestControlPlane::new(1).await;
+    world.up("services: {agent: {image: a, deploy: {mode: global}}}").await;
+    world.run().await;
+    let id = world.store.view(|tables| tables.nodes().iter().next().unwrap().id.clone());
+    let set = async |state, availability| {
+        let change = |node: &mut Node| (node.status.state, node.spec.availability) = (state, availability);
+        world.store.update(|tx| tx.modify::<Node>(&id, change)).await.unwrap();
+        world.settle().await;
+    };
+    let count =
+        |state| world.store.view(|tables| tables.tasks().iter().filter(|task| task.status.state == state).count());
+
+    set(NodeState::Unknown, Availability::Drain).await;
+    set(NodeState::Ready, Availability::Drain).await;
+    assert_eq!(count(TaskState::Pending), 0, "{}", world.describe());
+    world.run().await;
+
+    set(NodeState::Ready, Availability::Active).await;
+    world.run().await;
+    assert_eq!(count(TaskState::Running), 1, "{}", world.describe());
 }
 
 #[tokio::test]
