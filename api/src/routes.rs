@@ -80,6 +80,8 @@ const ROUTES: &[ApiRoute] = &[
     container_in_body("/hoist/v1/exec", || post(hoist::exec::exec)).for_workers(),
     container("/hoist/v1/containers/{id}/connect", || post(hoist::connect::connect)).for_workers(),
     container("/hoist/v1/containers/{id}/image", || get(images::inspect::of_container)),
+    container("/hoist/v1/containers/{id}/publish-ports", || post(hoist::ports::publish)),
+    container("/hoist/v1/containers/{id}/withhold-ports", || post(hoist::ports::withhold)),
     // Images.
     here("/images/json", || get(images::list::list)),
     here("/images/create", || post(images::pull::create)),

@@ -288,6 +288,37 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) + 10)";
 }
 
 #[test]
+fn run_warns_about_a_volume_that_only_docker_has() {
+    let host = TestHost::new();
+    host.busybox();
+    let docker = Dockerd::start(&host);
+    fs::write(docker.volume("pages").join("index.html"), "page").unwrap();
+
+    let warnings = || host.hoist(&["run", "--rm", "-v", "pages:/pages", "busybox", "true"]).stderr;
+    assert!(warnings().contains("hoist migrate pages"));
+    assert_eq!(warnings(), "");
+}
+
+#[test]
+fn a_container_that_is_being_moved_has_no_ports_until_the_move_is_final() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["create", "--name", "web", "--init", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]).ok();
+    let change_ports = |verb: &str| {
+        let url = format!("http://hoist/hoist/v1/containers/web/{verb}-ports");
+        run(host.command("curl").args(["-fsS", "-XPOST", "--unix-socket"]).arg(host.socket()).arg(url))
+    };
+
+    change_ports("withhold").ok();
+    host.hoist(&["start", "web"]).ok();
+    assert_eq!(host.hoist(&["port", "web"]).ok(), "");
+    assert!(change_ports("withhold").fails(22).contains("409"));
+
+    change_ports("publish").ok();
+    assert!(host.get("http://127.0.0.1:8080/passwd").contains("root"));
+}
+
+#[test]
 fn up_warns_if_docker_has_gone_on_after_a_trial() {
     let host = TestHost::new();
     let docker = Dockerd::start(&host);

@@ -1,5 +1,6 @@
 //! Hoist's own API under `/hoist/v1/`.
 //!
+//! - [`ports`]: withholds a container's ports, and publishes them.
 //! - [`projects`]: compose projects, which the control plane plans, brings up and takes down; tasks.
 //! - [`build`]: uploaded contexts, builds and their results.
 //! - [`connect`]: connections to ports in containers.
@@ -39,6 +40,7 @@ pub mod node_sessions;
 pub mod node_usage;
 pub mod nodes;
 pub mod notifications;
+pub mod ports;
 pub mod projects;
 pub mod routes;
 pub mod run;

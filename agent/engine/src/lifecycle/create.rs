@@ -104,6 +104,7 @@ impl EngineInner {
         if !spec.labels.contains_key(label::TASK) {
             for volume in spec.mounts.iter().filter_map(Mount::local_volume) {
                 warnings.extend(self.check_new_volume(volume, NewVolume::Empty).await?);
+                warnings.extend(self.data_of_other_engine(volume));
             }
         }
         let selinux = labels::choose(self, id, &spec)?;

@@ -11,6 +11,9 @@ use hoist_volume::PendingClaim;
 
 use crate::{Result, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
 
+/// Where other engines keep their volumes, beside the data root.
+const OTHER_ENGINES: [(&str, &str); 2] = [("Docker", "docker/volumes"), ("Podman", "containers/storage/volumes")];
+
 /// Returns the container's volumes and paths of the host, with the names that anonymous volumes have got.
 fn sources(record: &ContainerRecord) -> Vec<Mount> {
     let mounts = record.mounts.iter().map(|planned| &planned.mount);
@@ -43,6 +46,23 @@ impl EngineInner {
             containers.iter().any(|handle| handle.record().claimant().is_some_and(|claim| claim.service == *service))
         };
         Ok(blocking(move || volumes.check_claimed_data(claimant.as_ref(), &mounts, has_container)).await?)
+    }
+
+    /// Returns a warning if a volume that is about to be created has files under another engine.
+    pub(super) fn data_of_other_engine(&self, volume: &str) -> Option<String> {
+        if self.options.volumes.inspect(volume).is_ok() {
+            return None;
+        }
+
+        let has_files = |directory: &str| {
+            let data = self.options.data_root.with_file_name(directory).join(volume).join("_data");
+            std::fs::read_dir(data).is_ok_and(|mut files| files.next().is_some())
+        };
+        let (engine, _) = OTHER_ENGINES.into_iter().find(|(_, directory)| has_files(directory))?;
+        Some(format!(
+            "volume {volume} will be empty, but {engine} has one of that name with data; to bring that over, remove this one \
+             and run: hoist migrate {volume}"
+        ))
     }
 
     fn written_paths(&self, mounts: &[Mount]) -> Vec<PathBuf> {

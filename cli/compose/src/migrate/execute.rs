@@ -249,16 +249,27 @@ impl<'a> Migration<'a> {
         for workload in batch {
             match &workload.definition {
                 Definition::Project(project) => project.start(self.context, &workload.containers).await?,
-                _ => self.context.client.post(format!("{}/start", container_path(workload))).done().await?,
+                _ => {
+                    self.change_ports(workload, "withhold").await?;
+                    self.context.client.post(format!("{}/start", container_path(workload))).done().await?;
+                }
             }
         }
 
+        // Only now is the move final, so that no client has written what a failure would have discarded.
         for workload in batch {
-            if let Definition::Project(project) = &workload.definition {
-                project.publish_ports(self.context).await?;
+            match &workload.definition {
+                Definition::Project(project) => project.publish_ports(self.context).await?,
+                _ => self.change_ports(workload, "publish").await?,
             }
         }
         Ok(())
+    }
+
+    /// Withholds or publishes the ports of a standalone container.
+    async fn change_ports(&self, workload: &Workload, verb: &str) -> Result<(), Failure> {
+        let path = format!("/hoist/v1{}/{verb}-ports", container_path(workload));
+        Ok(self.context.client.post(path).done().await?)
     }
 
     async fn copy_volume(&mut self, volume: &PlannedVolume, name: &str, log: &mut MoveLog<'a>) -> Result<(), Failure> {
@@ -324,7 +335,11 @@ impl<'a> Migration<'a> {
                 Definition::Container(_) if is_new => {
                     context.client.delete(path).flag("force", true).done().await.map_err(Failure::from)
                 }
-                Definition::None => context.client.post(format!("{path}/stop")).done().await.map_err(Failure::from),
+                Definition::None => match context.client.post(format!("{path}/stop")).done().await {
+                    // It stays under Hoist, and must have its ports at its next start.
+                    Ok(()) => self.change_ports(workload, "publish").await,
+                    Err(error) => Err(error.into()),
+                },
                 _ => Ok(()),
             };
             problems.extend(removed.err().map(|error| format!("cannot remove {} from Hoist: {error}", workload.step)));
