@@ -11,7 +11,7 @@ use hoist_agent::{
     Machine,
     task::{self, ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
 };
-use hoist_proto::spec::{Claim, NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
+use hoist_proto::spec::{Claim, NodeDescription, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus};
 use hoist_proto::wire::Inventory;
 use tokio::{
     sync::Notify,
@@ -235,7 +235,7 @@ impl task::Containers for AgentIncarnation {
             return Ok(container(id, made));
         }
         inside.made.retain(|_, made| made.task.name != task.name);
-        let id = task.id.to_string();
+        let id = format!("{:0>64}", hoist_toolbox::hex(task.id.as_str().as_bytes()));
         let made = SimulatedContainer { task, state: SimulatedContainerState::Created, news: Arc::default() };
         let container = container(&id, &made);
         inside.made.insert(id, made);
@@ -267,6 +267,19 @@ impl task::Containers for AgentIncarnation {
                 lacks_devices: false,
             }),
         }
+    }
+
+    fn other_writers(&self, id: &str) -> Vec<OtherWriter> {
+        let inside = self.containers.inside();
+        let Some(own) = inside.made.get(id).and_then(|made| claims::claim_of(&made.task)) else { return Vec::new() };
+
+        let running = inside.made.iter().filter(|(_, made)| matches!(made.state, SimulatedContainerState::Runs(_)));
+        let as_writer = |(id, made): (&String, &SimulatedContainer)| {
+            let claimant = claims::claim_of(&made.task)?;
+            let shares_data = claimant.data.iter().any(|data| own.data.iter().any(|one| one.source == data.source));
+            shares_data.then_some(OtherWriter { id: id.parse().ok()?, name: made.task.name.clone(), claimant })
+        };
+        running.filter(|(other, _)| *other != id).filter_map(as_writer).collect()
     }
 
     async fn intended_claim(&self, id: &str) -> Option<Claim> {

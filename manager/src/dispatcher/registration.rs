@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
-    spec::{ClaimOwner, Node, NodeDescription, NodeState, NodeStatus},
+    spec::{ClaimOwner, Node, NodeDescription, NodeState},
     wire::{EXPELLED, Inventory, SessionRequest},
 };
 use hoist_store::{StoreError, Tx};
@@ -44,8 +44,8 @@ impl NodeRegistration {
     /// Writes the registration to the node's record and to the records of its volumes and claims.
     pub(super) fn write(self, tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
         // Accept former ids only at the first registration. Otherwise a clone of a machine could take the original's
-        // place whenever the original is offline.
-        let is_first = tx.nodes().get(node).is_some_and(|node| node.status.since == NodeStatus::default().since);
+        // place whenever the original is offline. The status does not tell: a node may be marked as down as soon as it joins.
+        let is_first = tx.nodes().get(node).is_some_and(|node| node.description.os.is_empty());
         tx.modify::<Node>(node, |node| {
             node.description = self.description;
             if let Some(address) = self.address.map(|address| address.to_string()) {
@@ -105,6 +105,35 @@ mod tests {
 
     use super::*;
     use crate::testing::TestControlPlane;
+
+    #[tokio::test]
+    async fn a_machine_that_joins_again_inherits_also_if_it_was_marked_as_down_before_it_registered() {
+        let world = TestControlPlane::new(2).await;
+        let ids: Vec<NodeId> = world.store.view(|tables| tables.nodes().iter().map(|node| node.id.clone()).collect());
+        let (former, node) = (&ids[0], &ids[1]);
+
+        let join = |tx: &mut Tx<'_>| {
+            let volumes = vec!["data".to_owned()];
+            inventory::record(tx, former, &volumes, InventoryOccasion::Change)?;
+            let now = tx.now();
+            tx.modify::<Node>(node, |node| {
+                node.description = NodeDescription::default();
+                set_down(node, now, "it is silent");
+            })?;
+
+            let request = SessionRequest {
+                description: serde_json::to_vec(&NodeDescription::default()).unwrap(),
+                inventory: Some(Inventory { volumes, ..Inventory::default() }),
+                former_ids: vec![former.to_string()],
+                ..SessionRequest::default()
+            };
+            NodeRegistration::decode(request).unwrap().write(tx, node)
+        };
+        world.store.update(join).await.unwrap();
+
+        let holders = world.store.view(|tables| tables.volumes().named("data").unwrap().nodes.clone());
+        assert_eq!(holders, std::slice::from_ref(node));
+    }
 
     /// The records are older than a move of the volume, as after a snapshot was restored.
     #[tokio::test]

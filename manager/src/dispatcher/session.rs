@@ -216,9 +216,7 @@ impl Dispatcher {
     /// Marks the nodes that have made contact in the meantime as ready.
     async fn mark_returned(&self) -> Result<(), StoreError> {
         let returned = std::mem::take(&mut *self.inner.returned.lock().unwrap_or_else(PoisonError::into_inner));
-        let is_known = |tables: &Tables, id: &NodeId| tables.get::<Node>(id).is_some();
-        let returned = returned.into_iter().filter(|id| self.inner.store.view(|tables| is_known(tables, id)));
-        self.mark(returned.collect(), |node, now| {
+        self.mark(returned.into_iter().collect(), |node, now| {
             node.status.late = false;
             if node.status.state != NodeState::Ready {
                 node.status.state = NodeState::Ready;
@@ -407,12 +405,14 @@ impl Dispatcher {
             .store
             .update(|tx| {
                 let now = tx.now();
-                nodes.iter().try_for_each(|id| tx.modify::<Node>(id, |node| change(node, now)))
+                // A node that was removed meanwhile must not keep the others from being marked.
+                let known: Vec<&NodeId> = nodes.iter().filter(|id| tx.nodes().get(id).is_some()).collect();
+                known.into_iter().try_for_each(|id| tx.modify::<Node>(id, |node| change(node, now)))
             })
             .await;
         match outcome {
-            // A node that was removed meanwhile does not matter, and a full disk is reported elsewhere.
-            Err(error @ (StoreError::NotFound { .. } | StoreError::Propose(_))) => {
+            // A full disk is reported elsewhere.
+            Err(error @ StoreError::Propose(_)) => {
                 tracing::error!(%error, "cannot record that a node is down");
                 Ok(())
             }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
+    label,
     spec::{
         ClaimScope, ContainerSpec, NamespaceMode, NetworkMode, NodeState, Service, ServiceLifecycle, ServiceMode, Task,
         TaskState,
@@ -117,8 +118,8 @@ impl AffinityResolver {
             with.get_or_insert((node, container));
         }
 
-        let data = match task.node {
-            Some(_) => NodeAffinity::Anywhere,
+        let data = match &task.node {
+            Some(node) => self.check_chosen_node(tables, task, node),
             None => self.find_data(tables, task, claims::scope(tables, task)),
         };
         let Some((node, container)) = with else { return data };
@@ -129,6 +130,24 @@ impl AffinityResolver {
             )),
             NodeAffinity::Waits(_) | NodeAffinity::Nowhere(_) => data,
             _ => NodeAffinity::With { node: node.clone(), container: container.to_owned() },
+        }
+    }
+
+    /// Checks that the node which the queue has chosen for a task still has its data: a move may have taken that since.
+    fn check_chosen_node(&mut self, tables: &Tables, task: &Task, node: &NodeId) -> NodeAffinity {
+        let job = task.spec.container.labels.get(label::JOB).and_then(|id| tables.jobs().get(&id.parse().ok()?));
+        let is_elsewhere = if task.spec.queue.is_some() {
+            let unplaced = Task { node: None, ..task.clone() };
+            let home = self.find_data(tables, &unplaced, claims::scope(tables, task));
+            matches!(home, NodeAffinity::Data { nodes, .. } if !nodes.contains(node))
+        } else {
+            job.and_then(|job| inventory::data_nodes(tables, &job.spec)).is_some_and(|data| !data.nodes.contains(node))
+        };
+
+        if is_elsewhere {
+            NodeAffinity::Nowhere(format!("its data is no longer on node {}", node_name(tables, node)))
+        } else {
+            NodeAffinity::Anywhere
         }
     }
 

@@ -7,9 +7,9 @@ use hoist_proto::{
     clock::Clock,
     id::NodeId,
     spec::{
-        ArrayRequest, CheckpointOutcome, ContainerSpec, CronSpec, Job, JobCheckpoint, JobCondition, JobDependency,
-        JobRequest, JobResources, JobSpec, JobWarning, Node, NodeState, PartitionSpec, QueueCaller, QueueSpec,
-        TaskState,
+        ArrayRequest, CheckpointOutcome, ClusterVolume, ContainerSpec, CronSpec, Job, JobCheckpoint, JobCondition,
+        JobDependency, JobRequest, JobResources, JobSpec, JobWarning, Mount, Node, NodeState, PartitionSpec,
+        QueueCaller, QueueSpec, TaskState,
     },
 };
 use hoist_store::{StoreError, WatchWakeup};
@@ -20,6 +20,7 @@ use crate::{
     ProgressBroadcaster,
     control::{ControlApi, NoImages},
     device_use::DeviceUsageTracker,
+    placement::volumes::noted,
     sweep::SweepTimer,
     testing::{TestControlPlane, exited, gpus_of},
 };
@@ -153,6 +154,30 @@ async fn a_job_waits_for_devices_runs_and_ends() {
     lab.finish("2", 3).await;
     assert_eq!(lab.text(), "1 first completed\n2 second failed (exited (3))\n");
     assert_eq!(lab.get("2").status.exit_code, Some(3));
+}
+
+#[tokio::test]
+async fn a_job_follows_its_volume_if_that_moves_after_the_queue_has_chosen_a_node() {
+    let lab = JobQueueFixture::new(2, 1).await;
+    let store = &lab.world.store;
+    let nodes: Vec<NodeId> = store.view(|tables| tables.nodes().iter().map(|node| node.id.clone()).collect());
+    let volume = noted("data".into(), None, &nodes[0]);
+    store.update(|tx| tx.put(volume.clone())).await.unwrap();
+
+    let mut spec = job("reader", 1);
+    spec.container.mounts.push(Mount { source: Some("data".into()), target: "/data".into(), ..Mount::default() });
+    lab.submit("root", spec).await;
+    super::pass(store, &lab.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default()).await.unwrap();
+    assert_eq!(lab.get("1").status.nodes, nodes[..1]);
+
+    store
+        .update(|tx| tx.modify::<ClusterVolume>(&volume.id, |volume| volume.nodes = nodes[1..].to_vec()))
+        .await
+        .unwrap();
+    lab.run().await;
+    lab.world.clock.advance(Duration::from_secs(60));
+    lab.run().await;
+    assert_eq!((lab.text().as_str(), &lab.get("1").status.nodes[..]), ("1 reader running\n", &nodes[1..]));
 }
 
 #[tokio::test]
