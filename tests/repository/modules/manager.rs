@@ -44,6 +44,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "caller",
                 "claims",
                 "device_use",
+                "jobs",
                 "leader",
                 "networks",
                 "peers",
