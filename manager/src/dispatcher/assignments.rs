@@ -282,7 +282,7 @@ fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
 
 /// Returns a task's fingerprint. It excludes the status, which the agent itself reports, and the task's spec, which
 /// never changes.
-fn mark(task: &Task) -> TaskFingerprint {
+pub(super) fn mark(task: &Task) -> TaskFingerprint {
     let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
     TaskFingerprint::from(task.is_on_trial) << 23
         | TaskFingerprint::from(task.checkpoint_on_stop) << 22

@@ -19,7 +19,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    assignments::has_dependencies,
+    assignments::{has_dependencies, mark},
     topology::{self, StaleRecords},
 };
 use crate::{networks::mesh, sweep::MIN_SWEEP_INTERVAL};
@@ -229,8 +229,7 @@ fn is_told(before: &Task, after: &Task) -> bool {
         (state < TaskState::Assigned, state.is_final(), state >= TaskState::Remove)
     };
     before.node != after.node
-        || before.desired != after.desired
-        || before.signal != after.signal
+        || mark(before) != mark(after)
         || before.addresses != after.addresses
         || !Arc::ptr_eq(&before.spec, &after.spec)
         || stage(before) != stage(after)

@@ -265,6 +265,10 @@ volumes: {pages: {}}
             assert!(!was_open && wait_until(answers), "{release}");
         });
     }
+
+    // The leader's full pass would open the ports too, but up to a minute later.
+    let log = fs::read_to_string(shop.path().join("r/lab/lab/m1/daemon.log")).unwrap();
+    assert!(!log.contains("assignments that no change had announced"));
 }
 
 #[test]
