@@ -32,6 +32,11 @@ impl TestDisk {
         disk
     }
 
+    /// Returns the block device that has the file system.
+    pub fn device(&self) -> String {
+        run(Command::new("findmnt").args(["--noheadings", "--output", "SOURCE"]).arg(&self.0)).ok().trim().to_owned()
+    }
+
     pub fn grow(&self, size: &str) {
         run(Command::new("mount").args(["-o", &format!("remount,size={size}")]).arg(&self.0)).ok();
     }

@@ -6,7 +6,7 @@ use hoist_engine::Container;
 use hoist_proto::{
     id::ServiceId,
     label,
-    spec::{ClaimHolders, ClaimOwner, ClaimScope, DataKind, DeletionCause, Task},
+    spec::{ClaimHolders, ClaimOwner, ClaimScope, DataKind, DeletionCause, SharedPath, Task},
 };
 use hoist_toolbox::{blocking, chain, shared_fs::is_on_shared_file_system};
 use hoist_volume::Absence;
@@ -31,9 +31,7 @@ impl EngineMachine {
         let needed: Vec<String> = named.chain(inherited.into_iter().map(|(_, name)| name)).collect();
 
         blocking(move || {
-            if let Some(path) = shared_paths.iter().find(|path| !is_on_shared_file_system(Path::new(path))) {
-                return Err(format!("its data in {path} is on a shared file system that this node has not mounted"));
-            }
+            shared_paths.iter().try_for_each(check_shared_path)?;
 
             if scope != ClaimScope::Everything {
                 volumes.end_claims("its service does not stay with it", |claim, data| {
@@ -102,4 +100,17 @@ impl EngineMachine {
             })
         });
     }
+}
+
+fn check_shared_path(SharedPath { path, must_exist }: &SharedPath) -> Result<(), String> {
+    if !is_on_shared_file_system(Path::new(path)) {
+        return Err(format!("its data in {path} is on a shared file system that this node has not mounted"));
+    }
+    if *must_exist && !Path::new(path).exists() {
+        return Err(format!(
+            "its data in {path} is missing on this node: mount the file system that has it, restore a backup, or create \
+             the path to start empty"
+        ));
+    }
+    Ok(())
 }

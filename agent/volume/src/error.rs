@@ -34,8 +34,9 @@ pub enum Error {
     },
     /// What a service has written is not there, and nothing empty may take its place.
     #[error(
-        "{data}, to which service {service} has written, {absence}: mount its disk, restore a backup, or start empty with \
+        "{data}, to which service {service} has written, {absence}: mount its disk, restore a backup, or {} with \
          \"hoist volume forget {}\"",
+        absence.way_on(),
         data.short_source()
     )]
     Missing {

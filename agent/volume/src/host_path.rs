@@ -36,6 +36,12 @@ pub(crate) fn mount_point(path: &Path) -> Option<PathBuf> {
     nearest.ancestors().find(|ancestor| is_mounted(ancestor).unwrap_or(false)).map(Path::to_owned)
 }
 
+/// Returns whether a path shows the file system below the one that was at a mount point.
+pub(crate) fn is_uncovered(path: &Path, former_mount_point: &Path) -> bool {
+    let leads_there = path.canonicalize().is_ok_and(|real| real.starts_with(former_mount_point));
+    leads_there && mount_point(path).is_some_and(|present| !present.starts_with(former_mount_point))
+}
+
 /// Returns whether a path is a file, or a directory that is not empty.
 pub(crate) fn has_content(path: &Path) -> bool {
     path.is_file() || std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())

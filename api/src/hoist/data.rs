@@ -1,9 +1,6 @@
 //! The data of services: where it is, and the orders that give it up.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     Json,
@@ -20,7 +17,6 @@ use hoist_proto::{
     },
 };
 use hoist_toolbox::{blocking, chain};
-use hoist_volume::Absence;
 use serde::de::DeserializeOwned;
 
 use super::{node_reports::is_own, volume_steps::take_step};
@@ -205,36 +201,4 @@ pub(super) async fn release_here(state: &ApiState, services: Vec<ServiceId>, del
         })
     })
     .await;
-}
-
-fn is_only_machine(state: &ApiState) -> bool {
-    state.member.control().is_some_and(|control| control.store().view(|tables| tables.nodes().len() <= 1))
-}
-
-/// Lets a project's services start without the paths that a developer has deleted, which is a usual way to start afresh.
-/// Only a user's command on a single machine counts as that. Returns a notice for each path.
-pub(super) async fn accept_deleted_paths(state: &ApiState, project: String) -> Vec<String> {
-    let volumes = state.engine.volumes().clone();
-    let mut claims = volumes.claims();
-    claims.retain(|claim| claim.project.as_ref() == Some(&project));
-    let paths = claims.iter().flat_map(Claim::all_data).filter(|data| !data.kind.is_volume());
-    let paths: BTreeSet<String> = paths.map(|data| data.source.clone()).collect();
-    if paths.is_empty() || !is_only_machine(state) {
-        return Vec::new();
-    }
-
-    // The claims of other projects on these paths would keep this one from starting.
-    let mut ended = blocking(move || {
-        volumes.end_claims("a user has deleted it", |claim, data| {
-            paths.contains(&data.source) && volumes.absence(&claim.owner, data) == Some(Absence::Deleted)
-        })
-    })
-    .await;
-
-    // After `down`, it goes without saying.
-    ended.retain(|(owner, _)| state.engine.has_container_of(owner));
-    let notices = ended
-        .iter()
-        .map(|(owner, data)| format!("{data} was deleted; service {} starts without its data", owner.service_name));
-    notices.collect()
 }

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use hoist_image::Reference;
 use hoist_manager::control::{ControlError, EventStream};
 use hoist_proto::spec::{
@@ -19,7 +19,7 @@ use hoist_proto::spec::{
 };
 use hoist_store::{ProposeError, StoreError};
 
-use super::data;
+use super::{data, deleted_paths};
 use crate::{
     ApiState,
     body::{JsonBody, NullPreservingBody, OptionalBody},
@@ -109,18 +109,13 @@ pub async fn up(
     NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Response, ApiError> {
     request.passed_by = origin_node(&headers);
-    let notices = accept_deleted_paths(&state, &name).await;
+    let notices = deleted_paths::accept_for_up(&state, &name, &request).await;
     Ok(lines(&state, notices.chain(state.control()?.up(&name, request))))
 }
 
 /// `POST /hoist/v1/projects/{name}/publish-ports`: opens the ports that an `up` has withheld.
 pub async fn publish_ports(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Response, ApiError> {
     Ok(lines(&state, state.control()?.publish_ports(&name)))
-}
-
-async fn accept_deleted_paths(state: &ApiState, project: &str) -> impl Stream<Item = ProjectEvent> + use<> {
-    let notices = data::accept_deleted_paths(state, project.to_owned()).await;
-    stream::iter(notices).map(|message| ProjectEvent::Warning { message })
 }
 
 /// Gives up the anonymous volumes of the services that a request has removed, before the request ends. This goes on if the
@@ -210,7 +205,7 @@ pub async fn start(
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<StartOptions>,
 ) -> Result<Response, ApiError> {
-    let notices = accept_deleted_paths(&state, &name).await;
+    let notices = deleted_paths::accept_for_start(&state, &name).await;
     Ok(lines(&state, notices.chain(state.control()?.start(&name, options))))
 }
 

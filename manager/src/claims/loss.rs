@@ -65,7 +65,7 @@ pub(crate) fn lost_with_node(tables: &Tables, record: &ClusterClaim, data: &Writ
 /// Returns the loss of a named volume, unless something is claimed in a copy that the cluster still has.
 pub(crate) fn lost_volume(tables: &Tables, name: &str) -> Option<LostData> {
     if let Some(node) = tables.volumes().named(name).and_then(|volume| volume.vanished_from.as_ref()) {
-        let data = WrittenData { kind: DataKind::Volume, source: name.into(), target: String::new(), is_shared: false };
+        let data = WrittenData::named_volume(name);
         let node_name = tables.nodes().get(node).map_or_else(|| node.short(), |node| node.display_name()).to_owned();
         return Some(LostData { data, node_name, cause: LossCause::Vanished });
     }

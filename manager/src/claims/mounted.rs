@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{
     ClaimScope, ClusterClaim, DataKind, ExclusiveTasks, Mount, MountKind, Service, ServiceMode, Task, WrittenData,
-    bound_directory,
+    bound_directory, mounted_disk,
 };
 use hoist_store::Tables;
 
@@ -38,13 +38,14 @@ pub(crate) fn fill_in(source: &str, task: &Task) -> Option<(String, bool)> {
     Some((name, is_per_slot))
 }
 
-/// Returns the volume or the host's path behind a mount, which may be a volume that stands for a directory.
+/// Returns the volume or the host's path behind a mount, which may be a volume that stands for a directory or a disk.
 fn source_of(tables: &Tables, task: &Task, mount: &Mount) -> Option<String> {
     let source = mount.source.as_deref().filter(|_| matches!(mount.kind, MountKind::Volume | MountKind::Bind))?;
     let recorded = tables.volumes().named(source).map(|volume| &volume.spec.driver_options);
-    let directory = recorded.into_iter().chain([&mount.driver_options]).find_map(bound_directory);
+    let mut all_options = recorded.into_iter().chain([&mount.driver_options]);
+    let behind = all_options.find_map(|options| bound_directory(options).or_else(|| mounted_disk(options)));
 
-    fill_in(directory.unwrap_or(source), task).map(|(source, _)| source)
+    fill_in(behind.unwrap_or(source), task).map(|(source, _)| source)
 }
 
 /// Returns the paths of the host that a task mounts.

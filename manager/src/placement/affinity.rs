@@ -8,7 +8,7 @@ use hoist_proto::{
     label,
     spec::{
         ClaimScope, ContainerSpec, NamespaceMode, NetworkMode, NodeState, Service, ServiceLifecycle, ServiceMode, Task,
-        TaskState,
+        TaskState, WrittenData,
     },
 };
 use hoist_scheduler::{TaskRequirements, fits};
@@ -37,7 +37,7 @@ pub(crate) enum NodeAffinity {
     /// The task prefers these nodes if it fits there, the most likely first, because they have something that it uses.
     Rather(Vec<NodeId>),
     /// The task must run on one of these nodes, because this data is there.
-    Data { nodes: Vec<NodeId>, data: String },
+    Data { nodes: Vec<NodeId>, data: WrittenData },
     /// The task cannot be placed on any node, for this reason.
     Nowhere(String),
 }
@@ -162,16 +162,14 @@ impl AffinityResolver {
             found = match self.own_data(tables, &follower, claims::scope(tables, &follower)) {
                 DataAffinity::Rather(_) => found,
                 // The follower does the waiting itself.
-                DataAffinity::AfterStop(node) => {
-                    found.and(DataAffinity::On { nodes: vec![node], data: "companion's data".to_owned() })
-                }
+                DataAffinity::AfterStop { node, data } => found.and(DataAffinity::On { nodes: vec![node], data }),
                 theirs => found.and(theirs),
             };
         }
 
         match found {
             DataAffinity::On { nodes, data } => NodeAffinity::Data { nodes, data },
-            DataAffinity::AfterStop(node) => {
+            DataAffinity::AfterStop { node, .. } => {
                 let node = node_name(tables, &node);
                 NodeAffinity::Waits(format!("waiting until its last container has stopped on node {node}"))
             }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use hoist_proto::{
     id::NodeId,
     spec::{
-        ClaimScope, ClusterClaim, DataKind, MovePhase, NodeState, ServiceLifecycle, Task, VolumePolicy, WrittenData,
+        ClaimScope, ClusterClaim, DataKind, MovePhase, NodeState, ServiceLifecycle, SharedPath, Task, VolumePolicy,
+        WrittenData,
     },
 };
 use hoist_scheduler::{TaskRequirements, fits};
@@ -25,15 +26,18 @@ use crate::{
 pub(super) enum DataAffinity {
     /// The task may run on any node, but prefers these: nothing is stored yet, or the data may be left behind.
     Rather(Vec<NodeId>),
-    /// The task must run on one of these nodes. `data` is a kind and a source.
+    /// The task must run on one of these nodes.
     On {
         nodes: Vec<NodeId>,
-        data: String,
+        data: WrittenData,
     },
     /// The task cannot run on any node, because these parts of its data are on different ones.
-    Apart([(String, NodeId); 2]),
+    Apart([(WrittenData, NodeId); 2]),
     /// The task must run on this node, after the slot's last container has stopped there.
-    AfterStop(NodeId),
+    AfterStop {
+        node: NodeId,
+        data: WrittenData,
+    },
     Lost(LostData),
 }
 
@@ -89,12 +93,12 @@ fn of_claim(tables: &Tables, record: &ClusterClaim, task: &Task, scope: ClaimSco
     // The nodes report the claim's move a moment after it has happened.
     let moving = moves::move_of(tables, &data.source).filter(|moving| moving.phase == MovePhase::Finishing);
     if let Some(moving) = moving {
-        return DataAffinity::On { nodes: vec![moving.to.clone()], data: data.to_string() };
+        return DataAffinity::On { nodes: vec![moving.to.clone()], data: data.clone() };
     }
 
     match claims::lost_with_node(tables, record, data) {
         Some(lost) => DataAffinity::Lost(lost),
-        None => DataAffinity::On { nodes: vec![record.node.clone()], data: data.to_string() },
+        None => DataAffinity::On { nodes: vec![record.node.clone()], data: data.clone() },
     }
 }
 
@@ -124,7 +128,7 @@ fn of_other_services(tables: &Tables, task: &Task, scope: ClaimScope) -> DataAff
 
             return match claims::lost_with_node(tables, record, data) {
                 Some(lost) => DataAffinity::Lost(lost),
-                None => DataAffinity::On { nodes: vec![record.node.clone()], data: data.to_string() },
+                None => DataAffinity::On { nodes: vec![record.node.clone()], data: data.clone() },
             };
         }
     }
@@ -148,13 +152,12 @@ pub(crate) fn tie(tables: &Tables, task: &Task) -> Option<String> {
 }
 
 /// Returns the paths of a pending task that its slot has found on a shared file system, so that the next node must too.
-pub(crate) fn shared_paths(tables: &Tables, task: &Task, node: &NodeId) -> Vec<String> {
-    if claims::of_task(tables, task).is_none_or(|record| record.node == *node) {
-        return Vec::new();
-    }
+pub(crate) fn shared_paths(tables: &Tables, task: &Task, node: &NodeId) -> Vec<SharedPath> {
+    let Some(record) = claims::of_task(tables, task).filter(|record| record.node != *node) else { return Vec::new() };
+    let must_exist = record.claim.service == task.service;
 
     let paths = claims::kept_data(tables, task).into_iter().filter(|data| data.is_shared && !data.kind.is_volume());
-    paths.map(|data| data.source.clone()).collect()
+    paths.map(|data| SharedPath { path: data.source.clone(), must_exist }).collect()
 }
 
 /// Returns whether a task could ever run on one of these nodes as they are now.
@@ -164,7 +167,7 @@ pub(super) fn suits_any(tables: &Tables, task: &Task, nodes: &[NodeId]) -> bool 
 }
 
 /// Explains why a task cannot run where its data is: the scheduler's reasons for that node, and what to do.
-pub(crate) fn explain(tables: &Tables, node: &NodeId, data: &str, reasons: &[String]) -> String {
+pub(crate) fn explain(tables: &Tables, node: &NodeId, data: &WrittenData, reasons: &[String]) -> String {
     let why: Vec<&str> = reasons.iter().map(|reason| reason.strip_prefix("1 node ").unwrap_or(reason)).collect();
     let why = if why.is_empty() { "cannot take it".to_owned() } else { why.join(" and ") };
 
@@ -178,16 +181,13 @@ pub(crate) fn explain(tables: &Tables, node: &NodeId, data: &str, reasons: &[Str
 }
 
 /// Says how a service gets off the node that has this data.
-pub(super) fn ways_to_leave(data: &str, node: &str) -> String {
-    let without = format!("to start elsewhere without it: label {}=anywhere", VolumePolicy::VOLUMES_LABEL);
-    let (kind, source) = data.trim_start_matches("anonymous ").split_once(' ').unwrap_or_default();
+pub(super) fn ways_to_leave(data: &WrittenData, node: &str) -> String {
+    let source = data.short_source();
+    let with_data = if data.kind.is_volume() {
+        format!("to take it along: hoist volume move {source} NODE")
+    } else {
+        format!("if you have copied it: hoist volume forget --node {node} {source}")
+    };
 
-    match kind {
-        "volume" => {
-            let name = source.split(' ').next().unwrap_or_default();
-            format!("to take it along: hoist volume move {name} NODE; {without}")
-        }
-        "directory" | "file" => format!("if you have copied it: hoist volume forget --node {node} {source}; {without}"),
-        _ => without,
-    }
+    format!("{with_data}; to start elsewhere without it: label {}=anywhere", VolumePolicy::VOLUMES_LABEL)
 }

@@ -10,7 +10,7 @@ use hoist_proto::{
     id::{NodeId, ServiceId, VolumeId},
     spec::{
         ClaimScope, ClusterClaim, ClusterVolume, DataKind, Mount, PublishMode, RecordMeta, ServiceMode, Task,
-        TaskState, VolumeSpec,
+        TaskState, VolumeSpec, WrittenData,
     },
     text::Text,
 };
@@ -191,7 +191,7 @@ impl<'a> VolumeSearch<'a> {
         }
 
         if let Some(node) = self.slots.stopping.get(&self.task.slot) {
-            return DataAffinity::AfterStop(node.clone());
+            return DataAffinity::AfterStop { node: node.clone(), data: WrittenData::named_volume(&first.name) };
         }
         if let Some(lost) = self.loss() {
             return DataAffinity::Lost(lost);
@@ -285,7 +285,7 @@ impl<'a> VolumeSearch<'a> {
         }
 
         let place = |(volume, nodes): &(&NodeLocalVolume<'_>, Vec<NodeId>)| {
-            Some((format!("volume {}", volume.name), nodes.last()?.clone()))
+            Some((WrittenData::named_volume(&volume.name), nodes.last()?.clone()))
         };
         let other = known.iter().find(|(_, others)| !others.iter().any(|node| nodes.contains(node)));
         match known.first().and_then(place).zip(other.or(known.last()).and_then(place)) {
@@ -296,7 +296,7 @@ impl<'a> VolumeSearch<'a> {
 }
 
 fn on_nodes(nodes: Vec<NodeId>, volume: &NodeLocalVolume<'_>) -> DataAffinity {
-    DataAffinity::On { nodes, data: format!("volume {}", volume.name) }
+    DataAffinity::On { nodes, data: WrittenData::named_volume(&volume.name) }
 }
 
 /// Records where the task's volumes are, now that it has a node.

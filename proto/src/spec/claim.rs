@@ -52,6 +52,8 @@ const SYSTEM_PATHS: [&str; 13] = [
 ];
 /// Desktops mount removable disks here.
 const REMOVABLE_DISKS: &str = "/run/media";
+/// File systems on a device that several machines can mount at once.
+const CLUSTER_FILE_SYSTEMS: [&str; 2] = ["gfs2", "ocfs2"];
 
 /// A slot of a service. The name identifies the service, because it is the same after `down` and `up`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -127,6 +129,14 @@ impl Claim {
     }
 }
 
+/// A path on a shared file system to which a task's slot has written from another node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedPath {
+    pub path: String,
+    /// Not after `down`, when deleting a directory is the usual way to start afresh.
+    pub must_exist: bool,
+}
+
 /// A running container of a service that can write where another one does.
 #[derive(Debug, Clone)]
 pub struct OtherWriter {
@@ -140,7 +150,7 @@ pub struct OtherWriter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrittenData {
     pub kind: DataKind,
-    /// The name of a volume, or a path of the host.
+    /// The name of a volume, or a path or device of the host.
     pub source: String,
     /// The path in the container.
     pub target: String,
@@ -150,6 +160,11 @@ pub struct WrittenData {
 }
 
 impl WrittenData {
+    /// Returns a named volume of one node, wherever containers mount it.
+    pub fn named_volume(name: &str) -> Self {
+        Self { kind: DataKind::Volume, source: name.to_owned(), target: String::new(), is_shared: false }
+    }
+
     /// Returns whether this takes the place of other data. Only its target identifies an anonymous volume.
     pub fn replaces(&self, other: &Self) -> bool {
         match (self.kind, other.kind) {
@@ -193,6 +208,8 @@ pub enum DataKind {
     AnonymousVolume,
     Directory,
     File,
+    /// A device of the node with a file system, which a volume's options mount.
+    Disk,
 }
 
 impl DataKind {
@@ -208,6 +225,7 @@ impl fmt::Display for DataKind {
             Self::AnonymousVolume => "anonymous volume",
             Self::Directory => "directory",
             Self::File => "file",
+            Self::Disk => "disk",
         })
     }
 }
@@ -343,6 +361,15 @@ pub fn is_system_path(path: &Path) -> bool {
 pub fn bound_directory(options: &BTreeMap<String, String>) -> Option<&str> {
     let is_bind = options.get("o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
     options.get("device").map(String::as_str).filter(|_| is_bind)
+}
+
+/// Returns the node's own disk that a volume with these driver options mounts, if it is such a volume.
+pub fn mounted_disk(options: &BTreeMap<String, String>) -> Option<&str> {
+    let file_system = options.get("type")?.as_str();
+    let device = options.get("device")?.as_str();
+
+    let is_local = device.starts_with("/dev/") || file_system == "zfs";
+    (is_local && !CLUSTER_FILE_SYSTEMS.contains(&file_system)).then_some(device)
 }
 
 #[cfg(test)]

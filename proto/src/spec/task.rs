@@ -6,7 +6,7 @@ use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{AssignedDevice, ContainerSpec, NetworkAddresses, Placement, RecordMeta, ServiceRestart};
+use super::{AssignedDevice, ContainerSpec, NetworkAddresses, Placement, RecordMeta, ServiceRestart, SharedPath};
 use crate::{
     id::{NetworkId, NodeId, ServiceId, TaskId, VolumeId},
     text::Text,
@@ -152,7 +152,7 @@ pub struct TaskSpec {
     /// The host's paths with the slot's data that another node has found on a shared file system. They must be on one here
     /// too. Only set in tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub shared_paths: Vec<String>,
+    pub shared_paths: Vec<SharedPath>,
 }
 
 /// The files of a project's secrets and configs, which are read again whenever a container starts on their node.

@@ -10,7 +10,10 @@ use std::{
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Claim, ClaimOwner, DataFinding, DataKind, Mount, MountKind, WrittenData, bound_directory, is_system_path},
+    spec::{
+        Claim, ClaimOwner, DataFinding, DataKind, Mount, MountKind, WrittenData, bound_directory, is_system_path,
+        mounted_disk,
+    },
 };
 use hoist_toolbox::shared_fs::is_on_shared_file_system;
 
@@ -33,6 +36,18 @@ pub enum Absence {
     Deleted,
     /// A path was on the file system at this mount point, and is on another one now.
     OtherFileSystem(String),
+    /// A path has other files, because nothing is mounted at this mount point any longer.
+    Uncovered(String),
+}
+
+impl Absence {
+    /// Says what a service does once its missing data is given up.
+    pub(crate) fn way_on(&self) -> &'static str {
+        match self {
+            Self::Uncovered(_) => "accept these files",
+            _ => "start empty",
+        }
+    }
 }
 
 impl fmt::Display for Absence {
@@ -41,6 +56,7 @@ impl fmt::Display for Absence {
             Self::NoVolume | Self::Deleted => f.write_str("is missing"),
             Self::OtherVolume => f.write_str("has been replaced by another one of that name"),
             Self::OtherFileSystem(mount_point) => write!(f, "is missing (it was on the file system at {mount_point})"),
+            Self::Uncovered(mount_point) => write!(f, "has other files, because nothing is mounted at {mount_point}"),
         }
     }
 }
@@ -92,7 +108,7 @@ impl VolumeStore {
     }
 
     /// Decides whether a mount is data, and of which kind.
-    fn written_data(&self, mount: &Mount) -> Option<WrittenData> {
+    pub fn written_data(&self, mount: &Mount) -> Option<WrittenData> {
         let source = mount.written_source()?;
         let at_target = |kind, source: &str, is_shared| WrittenData {
             kind,
@@ -112,6 +128,10 @@ impl VolumeStore {
         if let Some(directory) = bound_directory(&volume.options) {
             return of_host(directory);
         }
+        if let Some(device) = mounted_disk(&volume.options) {
+            return Some(at_target(DataKind::Disk, device, false));
+        }
+
         let kind = if volume.anonymous { DataKind::AnonymousVolume } else { DataKind::Volume };
         match volume.options.get("type").map(String::as_str) {
             Some("tmpfs" | "ramfs") => None,
@@ -187,7 +207,12 @@ impl VolumeStore {
     /// Returns why an owner's data is missing, if it is.
     pub fn absence(&self, owner: &ClaimOwner, data: &WrittenData) -> Option<Absence> {
         let mark = self.inner.ledger.get(owner)?.marks.get(&data.source).cloned().unwrap_or_default();
-        if data.kind.is_volume() { self.absence_of_volume(&data.source, &mark) } else { absence_of_path(data, &mark) }
+        match data.kind {
+            DataKind::Volume | DataKind::AnonymousVolume => self.absence_of_volume(&data.source, &mark),
+            DataKind::Directory | DataKind::File => absence_of_path(data, &mark),
+            // Nothing creates a disk again: mounting one that is gone fails.
+            DataKind::Disk => None,
+        }
     }
 
     fn absence_of_volume(&self, name: &str, mark: &DataMark) -> Option<Absence> {
@@ -238,7 +263,12 @@ impl VolumeStore {
         for mounted in mounts.iter().filter_map(|mount| self.written_data(mount)) {
             for entry in self.claims_to_check(claimant, &mounted.source) {
                 let claim = &entry.claim;
-                let Some(data) = claim.data.iter().find(|data| data.source == mounted.source) else { continue };
+                let Some(data) = claim.all_data().find(|data| data.source == mounted.source) else { continue };
+                // Only its own service comes back to what it no longer mounts, by a rollback.
+                if claim.service != claimant.service && !claim.data.contains(data) {
+                    continue;
+                }
+
                 match self.absence(&claim.owner, data) {
                     // Between `down` and `up`, deleting a directory is the usual way to start afresh.
                     Some(Absence::Deleted) if claim.service != claimant.service && !has_container(&claim.service) => {}
@@ -303,10 +333,12 @@ impl VolumeStore {
             // One large directory must not use up the time of the others.
             let sources_left = u32::try_from(sources.len() - index).unwrap_or(u32::MAX);
             let share = deadline.saturating_duration_since(Instant::now()) / sources_left;
-            let path = if data.kind.is_volume() {
-                self.inspect_stored(source).ok().map(|volume| volume.mountpoint)
-            } else {
-                Some(source.into())
+            let path = match data.kind {
+                DataKind::Volume | DataKind::AnonymousVolume => {
+                    self.inspect_stored(source).ok().map(|volume| volume.mountpoint)
+                }
+                DataKind::Directory | DataKind::File => Some(source.into()),
+                DataKind::Disk => None,
             };
             let size = path.map(|path| host_path::size(&path, Instant::now() + share));
             findings.insert(source.clone(), DataFinding::Present(size));
@@ -329,8 +361,14 @@ impl VolumeStore {
 fn absence_of_path(data: &WrittenData, mark: &DataMark) -> Option<Absence> {
     let path = Path::new(&data.source);
     let identity = host_path::identity(path);
-    if host_path::has_content(path) || identity.is_some() && identity == mark.identity {
+    if identity.is_some() && identity == mark.identity {
         return None;
+    }
+
+    // Files are a copy that a user has put there, unless they are what the disk covers when it is mounted.
+    if host_path::has_content(path) {
+        let unmounted = mark.mount_point.clone().filter(|former| host_path::is_uncovered(path, Path::new(former)));
+        return unmounted.map(Absence::Uncovered);
     }
 
     let mount_point = host_path::mount_point(path);

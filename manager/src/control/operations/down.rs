@@ -114,7 +114,7 @@ fn give_up_lost_volumes(tx: &mut Tx<'_>, going: &PendingRemovals) -> Result<(), 
     claims::record::end_lost(tx, |record, data| match data.kind {
         DataKind::AnonymousVolume => going.services.contains(&record.claim.service),
         DataKind::Volume => going.resources.contains(&format!("Volume {}", data.source)),
-        DataKind::Directory | DataKind::File => false,
+        DataKind::Directory | DataKind::File | DataKind::Disk => false,
     })?;
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Plan, ProjectEvent, Service, Task, TaskImage, TaskState, UpOptions, UpRequest},
+    spec::{Mount, Plan, ProjectEvent, Service, Task, TaskImage, TaskState, UpOptions, UpRequest},
 };
 use hoist_store::{StoreError, Tx};
 use tokio::sync::mpsc;
@@ -23,6 +23,13 @@ impl ControlApi {
     pub async fn plan(&self, name: &str, request: UpRequest) -> Result<Plan, ControlError> {
         let prepared = self.prepare(name, request).await?;
         Ok(self.preview(&prepared)?.plan)
+    }
+
+    /// Returns the mounts of the services that `up` would start.
+    #[hoist_toolbox::boxed]
+    pub async fn planned_mounts(&self, name: &str, request: UpRequest) -> Result<Vec<Mount>, ControlError> {
+        let services = self.prepare(name, request).await?.desired.services;
+        Ok(services.iter().flat_map(|service| &service.spec.task.container.mounts).cloned().collect())
     }
 
     /// Brings a project up and reports its progress, until all services run, are healthy or have ended as requested, or

@@ -1,0 +1,90 @@
+//! Lets a project's services start without the paths that a developer has deleted, which is a usual way to start afresh.
+//! Only a user's command on a single machine counts as that, and only for the paths that it is about to mount: one that was
+//! renamed stays claimed, so that a rollback does not create it again.
+
+use futures_util::{Stream, stream};
+use hoist_proto::spec::{Claim, Mount, ProjectEvent, UpRequest, WrittenData};
+use hoist_toolbox::blocking;
+use hoist_volume::{Absence, VolumeStore};
+
+use crate::ApiState;
+
+/// Gives up the deleted paths that an `up` mounts, and returns a notice for each.
+pub(super) async fn accept_for_up(
+    state: &ApiState,
+    project: &str,
+    request: &UpRequest,
+) -> impl Stream<Item = ProjectEvent> + use<> {
+    let mut deleted = find_deleted(state, project, |claim| claim.all_data().cloned().collect()).await;
+
+    if !deleted.is_empty()
+        && let Some(control) = state.member.control()
+    {
+        // The `up` itself reports what is wrong with the request.
+        let mounts = control.planned_mounts(project, request.clone()).await.unwrap_or_default();
+        let volumes = state.engine.volumes().clone();
+        let is_mounted = move |data: &WrittenData| mounts.iter().any(|mount| writes_to(&volumes, mount, data));
+        deleted = blocking(move || deleted.into_iter().filter(is_mounted).collect()).await;
+    }
+
+    stream::iter(give_up(state, deleted).await)
+}
+
+/// Gives up the deleted paths of a project's present containers, and returns a notice for each.
+pub(super) async fn accept_for_start(state: &ApiState, project: &str) -> impl Stream<Item = ProjectEvent> + use<> {
+    let deleted = find_deleted(state, project, |claim| claim.data.clone()).await;
+    stream::iter(give_up(state, deleted).await)
+}
+
+fn writes_to(volumes: &VolumeStore, mount: &Mount, data: &WrittenData) -> bool {
+    if mount.written_source().is_some_and(|source| source.contains("{{")) {
+        return data.is_at(&mount.target);
+    }
+    volumes.written_data(mount).is_some_and(|written| written.source == data.source)
+}
+
+fn is_only_machine(state: &ApiState) -> bool {
+    state.member.control().is_some_and(|control| control.store().view(|tables| tables.nodes().len() <= 1))
+}
+
+/// Returns the deleted paths among a `part` of each of the project's claims.
+async fn find_deleted(state: &ApiState, project: &str, part: fn(&Claim) -> Vec<WrittenData>) -> Vec<WrittenData> {
+    let volumes = state.engine.volumes().clone();
+    let mut paths = Vec::new();
+    for claim in volumes.claims().iter().filter(|claim| claim.project.as_deref() == Some(project)) {
+        let own = part(claim).into_iter().filter(|data| !data.kind.is_volume());
+        paths.extend(own.map(|data| (claim.owner.clone(), data)));
+    }
+    if paths.is_empty() || !is_only_machine(state) {
+        return Vec::new();
+    }
+
+    blocking(move || {
+        paths.retain(|(owner, data)| volumes.absence(owner, data) == Some(Absence::Deleted));
+        paths.into_iter().map(|(_, data)| data).collect()
+    })
+    .await
+}
+
+async fn give_up(state: &ApiState, deleted: Vec<WrittenData>) -> Vec<ProjectEvent> {
+    if deleted.is_empty() {
+        return Vec::new();
+    }
+
+    // The claims of other projects on these paths would keep this one from starting.
+    let volumes = state.engine.volumes().clone();
+    let mut ended = blocking(move || {
+        volumes.end_claims("a user has deleted it", |claim, data| {
+            deleted.iter().any(|path| path.source == data.source)
+                && volumes.absence(&claim.owner, data) == Some(Absence::Deleted)
+        })
+    })
+    .await;
+
+    // After `down`, it goes without saying.
+    ended.retain(|(owner, _)| state.engine.has_container_of(owner));
+    let notices = ended.iter().map(|(owner, data)| ProjectEvent::Warning {
+        message: format!("{data} was deleted; service {} starts without its data", owner.service_name),
+    });
+    notices.collect()
+}

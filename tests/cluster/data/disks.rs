@@ -1,0 +1,99 @@
+//! Data on the disks of users, which they unmount, rename and delete without telling Hoist.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use crate::support::{
+    disk::TestDisk,
+    lab::TestLab,
+    shop::{DATABASE_YAML, ShopLab},
+};
+
+const TASK_ERRORS: &str = "service ps --no-trunc --format {{.Error}} shop_db";
+
+fn one_machine() -> ShopLab {
+    ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]))
+}
+
+fn database_in(path: &str) -> String {
+    DATABASE_YAML.replace("data:/data", &format!("{path}:/data")).replace("node.role == worker", "")
+}
+
+fn new_directory(parent: &Path, name: &str) -> PathBuf {
+    let path = parent.join(name);
+    fs::create_dir(&path).unwrap();
+    path
+}
+
+#[test]
+fn the_files_below_a_disk_that_is_not_mounted_are_not_taken_for_its_data() {
+    let shop = one_machine();
+    let disk = TestDisk::xfs(&new_directory(shop.path(), "disk"));
+    shop.up(&database_in("./disk")).ok();
+    shop.rows();
+    shop.m1("compose stop").ok();
+
+    drop(disk);
+    shop.write("disk/rows", "outdated");
+    assert!(shop.m1("up -d").fails(1).contains("has other files, because nothing is mounted at"));
+
+    shop.shell("m1", "hoist volume forget ./disk; hoist up -d").ok();
+    assert_eq!(shop.rows(), "outdated");
+}
+
+#[test]
+fn a_rollback_does_not_create_a_renamed_directory_again() {
+    let shop = one_machine();
+    shop.up(&database_in("./old")).ok();
+    let rows = shop.rows();
+
+    shop.shell("m1", "hoist compose stop; mv old new").ok();
+    assert!(!shop.up(&database_in("./new")).stderr.contains("starts without its data"));
+    assert_eq!(shop.rows(), rows);
+
+    assert!(shop.m1("compose rollback").fails(1).contains("is missing"));
+    assert!(!shop.path().join("old").exists());
+    shop.m1("up -d").ok();
+    assert_eq!(shop.rows(), rows);
+}
+
+#[test]
+fn a_volume_that_mounts_a_disk_of_its_node_keeps_its_service_there() {
+    let shop = ShopLab::new(1, 2);
+    let disk = TestDisk::xfs(&new_directory(shop.path(), "disk"));
+    let device = disk.device();
+    let volume = format!("data: {{driver_opts: {{type: xfs, device: {device}}}}}");
+    shop.up(&DATABASE_YAML.replace("data: {}", &volume)).ok();
+    let rows = shop.rows();
+    let home = shop.node_of("shop_db");
+
+    shop.m1(&format!("node update --availability drain {home}")).ok();
+    shop.wait_for("m1", TASK_ERRORS, &format!("waiting for node {home}, which has its disk {device}"));
+
+    shop.m1(&format!("volume forget --node {home} {device}")).ok();
+    let other = if home == "w1" { "w2" } else { "w1" };
+    shop.wait_for(other, "ps --format {{.Names}}", "shop-db-1");
+    assert_eq!(shop.rows(), rows);
+}
+
+#[test]
+fn the_next_node_creates_a_shared_directory_again_only_after_down() {
+    // Other nodes never create what is in the project's directory.
+    let outside = tempfile::tempdir().unwrap();
+    let shop = ShopLab::new(1, 1);
+    let _shared = TestDisk::fuse(&new_directory(outside.path(), "shared"));
+    let data = outside.path().join("shared/db");
+    shop.up(&database_in(&data.display().to_string())).ok();
+    let rows = shop.rows();
+    let home = shop.node_of("shop_db");
+
+    fs::rename(&data, data.with_file_name("away")).unwrap();
+    shop.m1(&format!("node update --availability drain {home}")).ok();
+    shop.wait_for("m1", TASK_ERRORS, "is missing on this node");
+    assert!(!data.exists());
+
+    shop.shell("m1", "hoist down; hoist up -d").ok();
+    assert_ne!(shop.rows(), rows);
+}
