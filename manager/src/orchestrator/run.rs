@@ -19,7 +19,7 @@ use hoist_store::{Commit, RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use super::{ReconcileStep, decide, decide::displaced};
-use crate::{claims, marks::REPLACED_LABEL, sweep::SweepTimer, tasks::is_lost};
+use crate::{claims, marks::REPLACED_LABEL, placement::checkpoints, sweep::SweepTimer, tasks::is_lost};
 
 /// Maximum number of steps in one transaction: all steps of a large change would not fit into one entry of the log.
 pub(super) const MAX_STEPS_PER_TRANSACTION: usize = 2000;
@@ -282,6 +282,8 @@ async fn pass(
                     step.write(tx)?;
                 }
             }
+            // A task without a check becomes ready by an alarm, also if its update cannot complete.
+            checkpoints::note_readiness(tx)?;
             sweep.end(tx);
             Ok::<_, StoreError>((alarms, later))
         })

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     marks::MANUAL_ROLLBACK_MESSAGE,
     placement,
-    tasks::{self, saturating_add_time, update_config},
+    tasks::{self, Uptime, saturating_add_time, update_config},
 };
 
 /// A slot's newest task, compared with the service's definition.
@@ -59,7 +59,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
                 busy += 1;
             }
             NewestSlotTask::UpToDate(task) => {
-                monitored |= is_monitored(&mut context.decision, service, &config, task, context.now);
+                monitored |= is_monitored(context, service, &config, task);
                 if maintain(context, service, slot, task) {
                     busy += 1;
                 } else if is_settling(&config, task, context.now) {
@@ -235,7 +235,11 @@ fn is_settling(config: &UpdateConfig, task: &Task, now: Timestamp) -> bool {
     if task.status.state.is_final() {
         return false;
     }
+
+    // Its machine went down. That is no failure of the release, and no proof that it works.
+    let is_resuming = task.status.is_restarting() && task.status.restart_count == 0;
     task.status.state < TaskState::Running
+        || is_resuming
         || task.status.is_awaiting_healthcheck()
         || is_within(serving_since(task), config.delay, now)
 }
@@ -251,13 +255,7 @@ fn wake_when_settled(decision: &mut ReconcileDecision, config: &UpdateConfig, ta
 }
 
 /// Whether an updated task has not run long enough for the update to be called complete.
-fn is_monitored(
-    decision: &mut ReconcileDecision,
-    service: &Service,
-    config: &UpdateConfig,
-    task: &Task,
-    now: Timestamp,
-) -> bool {
+fn is_monitored(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateConfig, task: &Task) -> bool {
     let updating = |update: &UpdateStatus| {
         matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted)
             && task.meta.created >= update.started
@@ -268,11 +266,12 @@ fn is_monitored(
     let Some(since) = task.status.running_since.filter(|_| task.status.state == TaskState::Running) else {
         return false;
     };
-    let within = is_within(since, config.monitor, now);
-    if within {
-        decision.wake_at(saturating_add_time(since, config.monitor));
+
+    let uptime = tasks::uptime(context.tables, task, since, config.monitor, context.now);
+    if let Uptime::Due(at) = uptime {
+        context.decision.wake_at(at);
     }
-    within
+    uptime != Uptime::Reached
 }
 
 /// Returns the first failure if more updated tasks have failed than the configuration tolerates.

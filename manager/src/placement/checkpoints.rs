@@ -6,11 +6,11 @@ use std::time::Duration;
 use hoist_proto::{
     clock::Timestamp,
     id::{ServiceId, TaskId},
-    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, Task, TaskStatus, UpdateState},
+    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, Task, UpdateState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use crate::tasks::{is_changing_image, saturating_add_time, update_config, with_rollback};
+use crate::tasks::{Uptime, is_changing_image, saturating_add_time, update_config, uptime, with_rollback};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckpointStep {
@@ -79,11 +79,18 @@ pub(crate) fn covers(tables: &Tables, name: &str) -> bool {
 
 /// Whether a task has passed its check, or has run for `monitor` without one. Its update may never complete, as when
 /// another replica finds no node, and a later change must not undo what it has written meanwhile.
-fn has_been_ready(status: &TaskStatus, monitor: Duration, now: Timestamp) -> bool {
-    let until = if status.state.is_final() { status.at } else { now };
-    status.running_since.is_some_and(|since| {
-        status.health != HealthState::None || !status.is_restarting() && until > saturating_add_time(since, monitor)
-    })
+fn has_been_ready(tables: &Tables, task: &Task, monitor: Duration, now: Timestamp) -> bool {
+    let status = &task.status;
+    let Some(since) = status.running_since else { return false };
+
+    if status.health != HealthState::None {
+        true
+    } else if status.state.is_final() {
+        // When a machine went down is not known.
+        !status.interrupted && status.at > saturating_add_time(since, monitor)
+    } else {
+        !status.is_restarting() && uptime(tables, task, since, monitor, now) == Uptime::Reached
+    }
 }
 
 /// Makes the copies obsolete whose services have been ready, or else have completed their update. This belongs in
@@ -104,7 +111,7 @@ pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         let has_passed = tx.tasks_of(id).any(|task| {
             *task.spec_hash == *checkpoint.spec_hash
                 && !checkpoint.earlier_tasks.contains(&task.id)
-                && has_been_ready(&task.status, monitor, now)
+                && has_been_ready(tx, task, monitor, now)
         });
         if is_complete || has_passed {
             tx.modify::<Automation>(&automation.id, |automation| {

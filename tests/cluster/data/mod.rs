@@ -7,6 +7,7 @@ mod commands;
 mod disks;
 pub mod kinds;
 mod operations;
+mod undo;
 mod world;
 pub mod writers;
 
