@@ -36,6 +36,9 @@ fn the_files_below_a_disk_that_is_not_mounted_are_not_taken_for_its_data() {
     shop.m1("compose stop").ok();
 
     drop(disk);
+    assert!(shop.m1("compose run --rm db touch /data/hidden").stderr.contains("mount its disk"));
+    assert!(!shop.path().join("disk/hidden").exists());
+
     shop.write("disk/rows", "outdated");
     assert!(shop.m1("up -d").fails(1).contains("has other files, because nothing is mounted at"));
 

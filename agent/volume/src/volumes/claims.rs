@@ -259,19 +259,21 @@ impl VolumeStore {
             self.check_claimed_volume(name)?;
         }
 
-        let Some(claimant) = claimant else { return Ok(()) };
         for mounted in mounts.iter().filter_map(|mount| self.written_data(mount)) {
             for entry in self.claims_to_check(claimant, &mounted.source) {
                 let claim = &entry.claim;
                 let Some(data) = claim.all_data().find(|data| data.source == mounted.source) else { continue };
+                let is_own = claimant.is_some_and(|claimant| claimant.service == claim.service);
                 // Only its own service comes back to what it no longer mounts, by a rollback.
-                if claim.service != claimant.service && !claim.data.contains(data) {
+                if !is_own && !claim.data.contains(data) {
                     continue;
                 }
 
                 match self.absence(&claim.owner, data) {
                     // Between `down` and `up`, deleting a directory is the usual way to start afresh.
-                    Some(Absence::Deleted) if claim.service != claimant.service && !has_container(&claim.service) => {}
+                    Some(Absence::Deleted) if !is_own && !has_container(&claim.service) => {}
+                    // A container that a user starts by hand may be what fills it again.
+                    Some(Absence::Deleted) if claimant.is_none() => {}
                     Some(absence) => return Err(missing(claim, data, absence)),
                     None => {}
                 }
@@ -281,9 +283,9 @@ impl VolumeStore {
     }
 
     /// Returns the owner's own claim on a source, and one of each other service. Its replicas all have found the same.
-    fn claims_to_check(&self, claimant: &Claim, source: &str) -> Vec<Arc<LedgerEntry>> {
+    fn claims_to_check(&self, claimant: Option<&Claim>, source: &str) -> Vec<Arc<LedgerEntry>> {
         let mut entries = self.inner.ledger.with_source(source);
-        entries.sort_by_key(|entry| entry.claim.owner != claimant.owner);
+        entries.sort_by_key(|entry| claimant.is_none_or(|claimant| entry.claim.owner != claimant.owner));
 
         let mut services = HashSet::new();
         entries.retain(|entry| services.insert(entry.claim.service.clone()));
