@@ -1,6 +1,9 @@
 //! Progress events that agents report for display: pulls, networks and volumes. They are not stored.
 
-use hoist_proto::{id::TaskId, spec::ProjectEvent};
+use hoist_proto::{
+    id::{NodeId, TaskId},
+    spec::ProjectEvent,
+};
 use tokio::sync::broadcast;
 
 /// How many events are kept for a slow watcher; it misses older ones.
@@ -9,6 +12,7 @@ const PROGRESS_CHANNEL_CAPACITY: usize = 1024;
 /// A progress event from an agent.
 #[derive(Debug, Clone)]
 pub struct ProgressEvent {
+    pub node: NodeId,
     /// The task that the event relates to, if any.
     pub task: Option<TaskId>,
     /// [`ProjectEvent::Pull`] or [`ProjectEvent::Resource`].

@@ -164,7 +164,8 @@ volumes: {data: {}, other: {}}
         python3 -c 'import os; os.setxattr(\"hard\", \"user.note\", b\"kept\")'"
     );
     shop.shell("m1", &fill).ok();
-    assert!(shop.m1("volume move shop_data m1").fails(1).contains("service shop_db mounts it, and cannot follow"));
+    let refusal = shop.m1("volume move shop_data m1").fails(1);
+    assert!(refusal.contains("service shop_db mounts it, and cannot follow") && refusal.contains("allow both nodes"));
     assert!(shop.m1("volume move shop_data w1").fails(1).contains("there already"));
 
     assert_eq!(shop.m1("volume move shop_data w2").ok(), "Moved to w2\n");

@@ -7,7 +7,9 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     label,
     protocol::Protocol,
-    spec::{Availability, ClusterVolume, FailedMove, MovePhase, Node, NodeState, ServiceMode, VolumeMove},
+    spec::{
+        Availability, ClusterVolume, FailedMove, MovePhase, Node, NodeState, ServiceMode, ServiceSpec, Task, VolumeMove,
+    },
 };
 use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{Tables, Tx};
@@ -54,10 +56,8 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
         }
         for service in moves::users(tables, volume).filter(|service| !service.spec.labels.contains_key(label::JOB)) {
             let (spec, task) = (&service.spec, new_task(service, 1, None, TaskId::random()));
-            let is_bound = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob)
-                || spec.task.files_on.as_ref() == Some(&from.id);
-            if is_bound || to.spec.availability != Availability::Active || !fits(&TaskRequirements::of(&task), to) {
-                return Err(format!("service {} mounts it, and cannot follow it to that node", spec.name));
+            if let Some(why) = why_cannot_follow(spec, &task, from, to) {
+                return Err(format!("service {} mounts it, and cannot follow it to that node: {why}", spec.name));
             }
 
             let mut users = tables.tasks_of(&service.id).filter(|task| task.node.as_ref() == Some(&from.id));
@@ -73,6 +73,20 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
         to: to.id.clone(),
         phase: MovePhase::Requested,
     })
+}
+
+fn why_cannot_follow(spec: &ServiceSpec, task: &Task, from: &Node, to: &Arc<Node>) -> Option<&'static str> {
+    if matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob) {
+        Some("a global service has a volume on each node")
+    } else if spec.task.files_on.as_ref() == Some(&from.id) {
+        Some("it mounts files of its present node")
+    } else if to.spec.availability != Availability::Active {
+        Some("the node is paused or drained")
+    } else if !spec.task.placement.is_met_by(to) {
+        Some("its constraints exclude it; first deploy it with constraints that allow both nodes")
+    } else {
+        (!fits(&TaskRequirements::of(task), to)).then_some("the node lacks the platform or the resources that it needs")
+    }
 }
 
 fn set_node(tx: &mut Tx<'_>, moving: &VolumeMove, node: &NodeId) -> Result<(), ControlError> {

@@ -3,6 +3,7 @@
 mod label;
 mod order;
 mod outcome;
+mod removals;
 mod steady;
 
 use std::{
@@ -31,6 +32,7 @@ use crate::ProgressEvent;
 pub(crate) use label::label;
 use order::StartOrder;
 pub(crate) use outcome::{OperationProgress, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach};
+use removals::RemovalReports;
 
 /// Each check reads all services of a request. The delay before the next check is this multiple of the check's
 /// duration, so that watching a large project costs little compared with starting it.
@@ -57,8 +59,7 @@ pub(crate) struct ProgressWatcher {
     /// When the latest task of each container was created, even if that task is gone.
     latest: HashMap<(Option<NodeId>, String), Timestamp>,
     told: BTreeMap<TaskId, (ReportedTaskState, Arc<Task>)>,
-    /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
-    pub(crate) removed: BTreeSet<String>,
+    pub(crate) removals: RemovalReports,
     /// The project's networks and volumes; those of other projects are not reported.
     resources: BTreeSet<String>,
     /// Events already reported that concern no task, as resource and state.
@@ -88,7 +89,7 @@ impl ProgressWatcher {
             order: StartOrder::default(),
             latest: HashMap::new(),
             told: BTreeMap::new(),
-            removed: BTreeSet::new(),
+            removals: RemovalReports::default(),
             resources: BTreeSet::new(),
             heard: BTreeSet::new(),
             uncreated: BTreeSet::new(),
@@ -155,7 +156,7 @@ impl ProgressWatcher {
     /// Reports changes until `outcome` indicates that the request has finished.
     pub(crate) async fn watch_until(
         &mut self,
-        mut outcome: impl FnMut(&Tables, &BTreeSet<String>) -> OperationProgress,
+        mut outcome: impl FnMut(&Tables, &RemovalReports) -> OperationProgress,
     ) -> Result<(), OperationFailure> {
         let (mut next, mut changed) = (Instant::now(), true);
         loop {
@@ -166,7 +167,7 @@ impl ProgressWatcher {
                 changed = false;
                 // Read the tasks and the outcome from one view, so that the change that completes the request is
                 // reported too.
-                let (tasks, outcome) = self.store.view(|tables| (self.tasks(tables), outcome(tables, &self.removed)));
+                let (tasks, outcome) = self.store.view(|tables| (self.tasks(tables), outcome(tables, &self.removals)));
                 self.report_changes(tasks).await;
                 match outcome {
                     OperationProgress::Done => return Ok(()),
@@ -217,7 +218,11 @@ impl ProgressWatcher {
         if let ProjectEvent::Resource { resource, state, .. } = &event.event
             && matches!(state.as_str(), "Removed" | "Kept" | "Error")
         {
-            self.removed.insert(resource.clone());
+            self.removals.note(resource, &event.node);
+            // A node that never had a volume reports it as removed, while the one that has it may keep it.
+            if state == "Removed" && self.removals.is_on_other_nodes(resource, &event.node) {
+                return;
+            }
         }
         if let ProjectEvent::Resource { resource, state, .. } = &event.event
             && state == "Created"

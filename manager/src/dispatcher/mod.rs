@@ -457,7 +457,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                 // A newer agent may report things that this version does not know.
                 continue;
             };
-            self.inner.progress.publish(ProgressEvent { task: report.task_id.parse().ok(), event });
+            self.inner.progress.publish(ProgressEvent { node, task: report.task_id.parse().ok(), event });
         }
         Ok(Response::new(ProgressSummary {}))
     }

@@ -47,6 +47,7 @@ fn the_usual_ways_to_reset_a_database_need_no_new_flag() {
         ("hoist down; hoist volume prune -af", "named anonymous"),
         ("hoist down; rm -r data", "anonymous directory"),
         ("hoist compose stop; rm data/*", "directory"),
+        ("hoist compose stop; rm -r data; hoist compose run --rm db touch /directory/new", "directory"),
         ("hoist compose rm -sfv; hoist volume rm shop_data", "named anonymous"),
         ("hoist rm -fv shop-db-1; hoist volume prune -af", "named anonymous"),
         ("hoist up -d --renew-anon-volumes", "anonymous"),
@@ -106,6 +107,18 @@ fn a_volume_that_down_could_not_delete_is_not_deleted_later() {
 
     shop.shell("m1", "hoist rm other; hoist run --rm busybox true").ok();
     assert_eq!(shop.m1("run --rm -v shop_data:/data busybox cat /data/starts").ok(), "start\n");
+}
+
+#[test]
+fn down_reports_what_the_node_of_a_volume_has_done_with_it() {
+    let shop = ShopLab::new(1, 1);
+    shop.up(DATABASE_YAML).ok();
+    shop.at("w1", "import root.tar tools").ok();
+    shop.at("w1", "create -v shop_data:/data tools true").ok();
+
+    let messages = shop.m1("down -v").stderr;
+    assert!(messages.contains("shop_data  Kept") && !messages.contains("shop_data  Removed"), "{messages}");
+    assert!(shop.m1("volume rm shop_data").fails(1).contains("it is on node w1"));
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! `down`: removes containers in reverse order of dependency, then networks, and volumes if requested.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use hoist_convert::pre_start;
 use hoist_proto::{
@@ -16,9 +20,12 @@ use tokio::sync::mpsc;
 use super::lifecycle::chosen;
 use crate::control::{
     ControlApi, ControlError, EventStream,
-    watch::{OperationFailure, OperationProgress, all_gone, out_of_reach},
+    watch::{OperationFailure, OperationProgress, ProgressWatcher, all_gone, out_of_reach},
 };
-use crate::{claims, revisions, tasks::unreachable_hint};
+use crate::{
+    claims, revisions,
+    tasks::{node_name, unreachable_hint},
+};
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
 const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +36,8 @@ struct PendingRemovals {
     services: BTreeSet<ServiceId>,
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
     resources: Vec<String>,
+    /// The nodes that have each of these volumes.
+    holders: BTreeMap<String, BTreeSet<NodeId>>,
     images: Vec<String>,
     /// The networks and volumes that stay, each with the service of another project that uses it.
     shared: Vec<(String, String)>,
@@ -59,6 +68,7 @@ impl ControlApi {
                 revisions::forget_if_gone(tx, name)?;
                 watcher.record_baseline(tx, going.services.iter().cloned());
                 watcher.watch_resources(tx, name);
+                watcher.removals.expect_from(going.holders.clone());
                 Ok(going)
             })
             .await;
@@ -78,19 +88,30 @@ impl ControlApi {
             let error = Some(format!("{user} uses it"));
             let _ = events.send(ProjectEvent::Resource { resource, state: "Kept".into(), error }).await;
         }
-        let acknowledged = watcher.watch_until(|tables, removed| {
+        let acknowledged = watcher.watch_until(|tables, removals| {
             let up = tables.nodes().iter().any(|node| node.status.state == NodeState::Ready);
-            let missing = going.resources.iter().find(|resource| up && !removed.contains(*resource));
+            let missing = going.resources.iter().find(|resource| up && !removals.is_complete(resource));
             missing.map_or(OperationProgress::Done, |resource| OperationProgress::Pending(resource.clone()))
         });
         match tokio::time::timeout(REMOVAL_ACK_TIMEOUT, acknowledged).await {
             Ok(outcome) => outcome?,
-            Err(_) => return Err(OperationFailure("networks and volumes are still being removed".into())),
+            Err(_) => return Err(self.unconfirmed_removal(&going, &watcher)),
         }
         for image in &going.images {
             self.remove_image(image, events).await;
         }
         if going.unfinished.is_empty() { Ok(()) } else { Err(OperationFailure(going.unfinished.join("\n"))) }
+    }
+
+    fn unconfirmed_removal(&self, going: &PendingRemovals, watcher: &ProgressWatcher) -> OperationFailure {
+        let Some(node) = going.resources.iter().find_map(|resource| watcher.removals.silent_holder(resource)) else {
+            return OperationFailure("networks and volumes are still being removed".into());
+        };
+
+        let node = self.inner.store.view(|tables| node_name(tables, node));
+        OperationFailure(format!(
+            "node {node} has not confirmed the removal of its volumes; when it answers again, see \"hoist volume ls --all-nodes\""
+        ))
     }
 
     async fn remove_image(&self, image: &str, events: &mpsc::Sender<ProjectEvent>) {
@@ -234,6 +255,9 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
             going.shared.push((resource, user));
             continue;
         }
+
+        let holders = volume.nodes.iter().filter(|node| tx.nodes().get(node).is_some());
+        going.holders.insert(resource.clone(), holders.cloned().collect());
         going.resources.push(resource);
         tx.modify::<ClusterVolume>(&volume.id, |volume| volume.removing = true)?;
     }
