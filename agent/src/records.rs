@@ -9,6 +9,7 @@ use std::{
 
 use hoist_proto::{
     id::{ConfigId, NetworkId, NodeId, SecretId, TaskId, VolumeId},
+    label,
     spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
 };
 use serde::{Deserialize, Serialize};
@@ -109,11 +110,15 @@ impl NodeRecords {
         self.lock_state().assigned.networks.entry(network.id.clone()).or_insert_with(|| network.clone());
     }
 
-    /// Returns all addresses that were assigned to a task.
-    pub(crate) fn addresses_of_task(&self, id: &str) -> Option<Vec<IpAddr>> {
-        let id = id.parse::<TaskId>().ok()?;
+    /// Returns the addresses that were assigned to the slot of the container with these labels. Later tasks of the slot take
+    /// the container over, so the task that its labels name may have left the history.
+    pub(crate) fn addresses_of_slot(&self, labels: &BTreeMap<String, String>) -> Vec<IpAddr> {
+        let service = labels.get(label::TASK_SERVICE).map(String::as_str);
+        let slot: Option<u32> = labels.get(label::TASK_NAME).and_then(|name| name.rsplit_once('.')?.1.parse().ok());
+        let is_in_slot = |task: &&Task| Some(task.slot) == slot && Some(task.service.as_str()) == service;
+
         let known = self.lock_state();
-        let task = known.assigned.tasks.get(&id)?;
-        Some(task.addresses.iter().flat_map(|given| given.addresses.iter().copied()).collect())
+        let given = known.assigned.tasks.values().filter(is_in_slot).flat_map(|task| &task.addresses);
+        given.flat_map(|given| given.addresses.iter().copied()).collect()
     }
 }

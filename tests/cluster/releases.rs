@@ -133,3 +133,29 @@ services:
     shop.m1("exec -d shop-web-1 touch /crash").ok();
     shop.wait_for("m1", "compose exec -T --index 2 web env", "RELEASE=good");
 }
+
+#[test]
+fn a_container_starts_again_after_its_first_task_has_left_the_history() {
+    let shop = ShopLab::new(1, 0);
+    shop.m1("swarm update --task-history-limit 1").ok();
+    let file = "
+services:
+  migrate: {image: busybox, command: 'true'}
+  web:
+    image: busybox
+    init: true
+    command: httpd -f -h /etc
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    x-hoist-route: shop.test:80
+    x-hoist-scale: {idle: 2s}
+";
+    shop.up(file).ok();
+    let containers = shop.m1("ps -aq").ok();
+
+    for _ in 0..3 {
+        assert!(wait_until(|| shop.m1("ps -q").ok().is_empty()));
+        shop.shell("m1", "curl -sf -m 50 -H 'Host: shop.test' http://10.213.0.1/passwd | grep root").ok();
+        shop.up(file).ok();
+    }
+    assert_eq!(shop.m1("ps -aq").ok(), containers);
+}

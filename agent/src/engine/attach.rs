@@ -10,7 +10,6 @@ use std::{
 use futures_util::future::BoxFuture;
 use hoist_engine::{ClusterNetworkProvider, NetworkJoinRequest};
 use hoist_proto::{
-    label::TASK,
     spec::ClusterNetwork,
     wire::{
         AttachRequest, DetachRequest, FindNetworkRequest, KeepAttachmentsRequest, dispatcher_client::DispatcherClient,
@@ -102,11 +101,9 @@ impl EngineMachine {
 
     /// Returns whether the container belongs to a task, which already has its addresses.
     fn is_task(&self, asked: &NetworkJoinRequest) -> bool {
-        let given = asked.labels.get(TASK).and_then(|id| self.inner.records.addresses_of_task(id));
-        given.is_some_and(|given| {
-            let own = |address: IpAddr| given.contains(&address);
-            asked.ipv4.is_some_and(|v4| own(v4.into())) || asked.ipv6.is_some_and(|v6| own(v6.into()))
-        })
+        let given = self.inner.records.addresses_of_slot(&asked.labels);
+        let own = |address: IpAddr| given.contains(&address);
+        asked.ipv4.is_some_and(|v4| own(v4.into())) || asked.ipv6.is_some_and(|v6| own(v6.into()))
     }
 }
 

@@ -164,7 +164,7 @@ impl EngineMachine {
             if event.kind != "container" || event.action.starts_with("exec_") {
                 continue;
             }
-            self.inner.routes.note_container_event(&event.actor.attributes);
+            self.inner.routes.note_container_event(&event.actor.id, &event.actor.attributes);
             let is_gone = event.action == "destroy";
             self.wake(&event.actor.id, is_gone);
             if is_gone {

@@ -44,11 +44,11 @@ impl NodeRoutes {
         self.table.send_replace(Some(table));
     }
 
-    /// `labels` are those of a container whose state has changed.
-    pub fn note_container_event(&self, labels: &BTreeMap<String, String>) {
+    /// `id` and `labels` are those of a container whose state has changed.
+    pub fn note_container_event(&self, id: &str, labels: &BTreeMap<String, String>) {
         let is_backend = |table: &RouteTable| {
             let mut backends = table.services.iter().flat_map(|service| &service.backends);
-            backends.any(|backend| backend.address.is_none() && labels.get(label::TASK) == Some(&backend.id))
+            backends.any(|backend| backend.address.is_none() && backend.container.as_deref() == Some(id))
         };
         if labels.contains_key(Route::LABEL) || self.table.borrow().as_ref().is_some_and(is_backend) {
             self.containers_changed.notify_one();
