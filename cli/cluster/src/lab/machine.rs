@@ -46,8 +46,11 @@ pub fn daemon(place: &LabPaths, node: &str) -> io::Result<Option<i32>> {
 
 /// Kills all processes of a machine, as in a power failure.
 pub fn cut_power(place: &LabPaths, node: &str) -> Result<(), Failure> {
+    // No process may see another one die: the daemon would record that as a container's own failure.
+    signal(&processes(place, node)?, Signal::STOP)?;
     let mut pids = processes(place, node)?;
     signal(&pids, Signal::KILL)?;
+
     // A container's process without a supervisor can only be found through its cgroup, and paused processes must be
     // resumed to exit.
     let cgroup = CgroupPath::new(place.cgroup(node)).and_then(|path| Cgroup::open(&path));
