@@ -385,3 +385,27 @@ fn a_session_that_runs_while_its_machine_joins_again_continues_and_leaves_nothin
     shop.m1("session rm --force notes").ok();
     assert!(wait_until(|| shop.at("w1", "ps -aq").ok().is_empty()));
 }
+
+#[test]
+fn a_new_service_waits_for_a_removed_one_that_still_writes_to_its_volume() {
+    let shop = ShopLab::new(1, 0);
+    let create = |name: &str, script: &str| {
+        let flags = "--detach --stop-grace-period 5m --mount source=data,target=/data";
+        shop.m1(&format!("service create {flags} --name {name} busybox sh -c '{script}'")).ok();
+    };
+    // As process 1, the shell ignores the signal to stop.
+    create("old", "until test -e /data/end; do sleep 0.1; done");
+    shop.node_of("old");
+
+    thread::scope(|scope| {
+        scope.spawn(|| shop.m1("service rm old"));
+        assert!(wait_until(|| shop.m1("service ls -q").ok().is_empty()));
+        create("new", "exec sleep 1000");
+
+        let message = || shop.shell("m1", "hoist inspect -f {{.Status.Message}} $(hoist service ps -q new)").stdout;
+        let has_waited = wait_until(|| message().contains("no longer writes to its data"));
+        shop.m1("run --rm -v data:/data busybox touch /data/end").ok();
+        assert!(has_waited);
+    });
+    shop.node_of("new");
+}
