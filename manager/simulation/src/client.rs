@@ -294,6 +294,8 @@ pub(crate) async fn run_job_client(world: Rc<SimulatedCluster>, host: HostIndex)
         container.labels.insert(data::TASK_COUNT_LABEL.into(), tasks.to_string());
         if world.chance.with_permille(200) && data::exists(&world) {
             container.mounts.push(data::local_volume());
+            // A service may hold the devices of the volume's node for good, and the job would be right to wait.
+            each.devices.clear();
         }
         let spec = JobSpec { name: name.clone(), container, tasks, each, ..JobSpec::default() };
         let request = JobRequest { spec, ..JobRequest::default() };
