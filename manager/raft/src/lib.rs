@@ -17,6 +17,8 @@ mod config;
 mod disk;
 mod error;
 mod log;
+#[cfg(test)]
+mod membership_tests;
 mod node;
 mod pace;
 mod raft_handle;

@@ -140,6 +140,7 @@ impl RaftNode {
 
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
+        self.step_down_if_removed();
         self.led_since = self.led_since.or(Some(self.ticks)).filter(|_| self.is_leader());
         if let Some(simulated) = &self.simulated {
             // Raft takes the election timeout from the machine's randomness; in a simulation it has to follow from the
@@ -160,6 +161,16 @@ impl RaftNode {
         }
         for question in self.reads.due_for_retry(self.ticks) {
             self.raw.read_index(question);
+        }
+    }
+
+    /// A manager can win an election before it has applied its own removal. Raft then drops all of its proposals, while its
+    /// heartbeats keep the others from electing a leader.
+    fn step_down_if_removed(&mut self) {
+        if self.is_leader() && !self.raw.raft.promotable() {
+            tracing::info!("giving up the leadership, because this node is no longer a manager");
+            let term = self.raw.raft.term;
+            self.raw.raft.become_follower(term, raft::INVALID_ID);
         }
     }
 
