@@ -13,19 +13,19 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use hoist_api::{copy_pass, take_step};
 use hoist_manager::control::{CopyPass, VolumeNodes};
 use hoist_proto::{
+    clock::is_within,
     id::NodeId,
     spec::{
         Automation, Availability, ClusterVolume, FailedMove, Node, VolumeFacts, VolumeMove, VolumeStep, VolumeStepError,
     },
 };
 use hoist_toolbox::chain;
-use jiff::SignedDuration;
 
 use crate::Leader;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SET_ASIDE_RETRY_DELAY: Duration = Duration::from_secs(10);
-const DRAIN_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(30);
+const DRAIN_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(leader: &Leader) {
     tokio::join!(carry_out_moves(leader), drain(leader), set_replaced_copies_aside(leader));
@@ -111,7 +111,7 @@ async fn drain(leader: &Leader) {
         let failed = leader.view(|tables| Some(tables.automation()?.failed_moves.clone())).unwrap_or_default();
         let mut refused = BTreeMap::new();
         for (name, nodes) in leader.control.volumes_to_drain() {
-            if failed.get(&name).is_some_and(|failure| leader.now().duration_since(failure.at) < DRAIN_RETRY_DELAY) {
+            if failed.get(&name).is_some_and(|failure| is_within(failure.at, DRAIN_RETRY_DELAY, leader.now())) {
                 continue;
             }
             let conditions = join_all(nodes.iter().map(|node| hoist_api::condition_of(&leader.state, node))).await;

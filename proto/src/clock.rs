@@ -1,11 +1,29 @@
 //! The wall clock, behind a trait, so that a whole cluster can run in simulated time.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicI64, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
 };
 
 pub use jiff::Timestamp;
+
+/// A schedule waits for a clock that was set back by up to this much, so that nothing runs twice. Beyond it, the times that
+/// it has stored were wrong, and it begins again.
+pub const MAX_CLOCK_CORRECTION: Duration = Duration::from_secs(3 * 3600);
+
+/// Returns whether a stored pause, which takes at most `longest`, is still going on. An end that is further away was
+/// written by a clock that was ahead, and counts as long past.
+pub fn is_pausing(end: Timestamp, longest: Duration, now: Timestamp) -> bool {
+    now < end && end.duration_since(now).unsigned_abs() <= longest
+}
+
+/// Like [`is_pausing`], for a pause of which the beginning is stored.
+pub fn is_within(since: Timestamp, time: Duration, now: Timestamp) -> bool {
+    since <= now && now.duration_since(since).unsigned_abs() < time
+}
 
 /// A source of the current time. Everything that records a time takes a clock.
 pub trait Clock: Send + Sync + 'static {
@@ -44,7 +62,7 @@ impl ManualClock {
     }
 
     /// Moves time forward.
-    pub fn advance(&self, by: std::time::Duration) {
+    pub fn advance(&self, by: Duration) {
         let millis = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         self.millis.fetch_add(millis, Ordering::SeqCst);
     }

@@ -17,7 +17,7 @@ use hoist_link::{
 };
 use hoist_manager::control::ControlError;
 use hoist_proto::{
-    clock::Timestamp,
+    clock::{Timestamp, is_pausing},
     spec::{AcmeSettings, Certificate, CertificateIssuer, IssuedCertificate, RouteTls, SecretText},
 };
 use hoist_toolbox::chain;
@@ -94,7 +94,7 @@ fn due(leader: &Leader, acme: &AcmeClient<'_>, hosts: &BTreeMap<String, RouteTls
                 Some(issued) => settings
                     .filter(|_| acme.is_consultation_due(host))
                     .map(|settings| Work::Consult(settings.clone(), issued.clone())),
-                None if record.and_then(|record| record.retry_at).is_some_and(|at| at > now) => None,
+                None if record.is_some_and(|record| waits_for_retry(record, now)) => None,
                 None => Some(settings.cloned().map_or(Work::Issue, Work::Order)),
             }
         };
@@ -162,6 +162,10 @@ async fn renew(
     obtained.map(drop)
 }
 
+fn waits_for_retry(record: &Certificate, now: Timestamp) -> bool {
+    record.retry_at.is_some_and(|at| is_pausing(at, MAX_RETRY_DELAY.unsigned_abs(), now))
+}
+
 /// Returns the pause after the next attempt. It leaves time for several more before the present certificate expires.
 fn retry_delay(record: &Certificate, now: Timestamp) -> SignedDuration {
     let delay = FIRST_RETRY_DELAY.saturating_mul(5_i32.saturating_pow(record.attempts)).min(MAX_RETRY_DELAY);
@@ -179,5 +183,14 @@ mod tests {
         let delay =
             |attempts| retry_delay(&Certificate { attempts, ..Certificate::new("a") }, Timestamp::UNIX_EPOCH).as_secs();
         assert_eq!([0, 1, 2, 3, 4, 5, u32::MAX].map(delay), [10, 50, 250, 1250, 6250, 21_600, 21_600]);
+    }
+
+    #[test]
+    fn an_order_does_not_wait_for_a_clock_that_was_far_ahead() {
+        let waits = |hours| {
+            let retry_at = Some(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(hours));
+            waits_for_retry(&Certificate { retry_at, ..Certificate::new("a") }, Timestamp::UNIX_EPOCH)
+        };
+        assert_eq!([0, 6, 7].map(waits), [false, true, false]);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::{
-    clock::Timestamp,
+    clock::{MAX_CLOCK_CORRECTION, Timestamp},
     id::NodeId,
     protocol::Protocol,
     spec::{
@@ -18,6 +18,7 @@ use crate::{
     claims,
     placement::{inventory, moves, volumes::noted},
     protocol_version,
+    tasks::saturating_add_time,
 };
 
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(15);
@@ -36,11 +37,18 @@ pub struct BackupStatus {
 
 fn status(volume: &ClusterVolume, history: BackupHistory, now: Timestamp) -> Option<BackupStatus> {
     let policy = BackupPolicy::of_labels(&volume.spec.labels).ok().filter(|policy| policy.to.is_some())?;
-    let planned = policy.next_after(history.succeeded.unwrap_or(volume.meta.created));
+
+    // Nobody knows how long ago a clock that was far ahead has written its time.
+    let next_after = |last: Timestamp| {
+        let next = policy.next_after(last)?;
+        Some(if last > saturating_add_time(now, MAX_CLOCK_CORRECTION) { now } else { next })
+    };
+    let planned = next_after(history.succeeded.unwrap_or(volume.meta.created));
     let due = match &history.failed {
-        Some((at, _)) => policy.next_after(*at).map(|next| next.min(*at + RETRY_DELAY)),
+        Some((at, _)) => next_after(*at).map(|next| next.min(*at + RETRY_DELAY)),
         None => planned,
     };
+
     let overdue = planned
         .filter(|at| now.duration_since(*at) > OVERDUE_AFTER)
         .map(|at| ("is overdue", format!("it was due at {at}")));
@@ -206,5 +214,23 @@ impl ControlApi {
             Ok(())
         });
         update.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_go_on_after_a_clock_was_far_ahead() {
+        let mut volume = noted("data".into(), None, &NodeId::random());
+        volume.spec.labels.insert("hoist.backup.to".into(), "disk".into());
+        volume.spec.labels.insert("hoist.backup.cron".into(), "0 * * * *".into());
+        let hour = |number| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(number);
+        let due = |succeeded, failed| status(&volume, BackupHistory { succeeded, failed }, hour(10)).unwrap().due;
+
+        assert_eq!(due(Some(hour(11)), None), Some(hour(12)));
+        assert_eq!(due(Some(hour(9000)), None), Some(hour(10)));
+        assert_eq!(due(None, Some((hour(9000), "full".into()))), Some(hour(10)));
     }
 }

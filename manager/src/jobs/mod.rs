@@ -5,7 +5,7 @@
 //!
 //! - `submit` adds jobs; `check` and `limits` refuse those that could never run.
 //! - `rules` checks the queue's rules, and `site` applies their defaults to jobs.
-//! - `end` ends jobs, or puts them back into the queue.
+//! - `end` ends jobs, or puts them back into the queue; `start_pause` delays those that could not be started.
 //! - `view` turns the tables into the input of `hoist-queue`; `machines` describes the nodes' devices and the requests
 //!   for them, `capacity` what services leave of the nodes, and `depend` the dependencies between jobs.
 //! - `account` records the resource usage of jobs, and `checkpoint` lets requeued jobs resume where they stopped.
@@ -26,6 +26,7 @@ pub(crate) mod replicas;
 mod rules;
 pub(crate) mod sessions;
 pub(crate) mod site;
+pub(crate) mod start_pause;
 mod submit;
 mod view;
 

@@ -367,7 +367,7 @@ impl QueuePassView {
         if let Some(begin) = job.spec.begin.filter(|begin| *begin > self.now) {
             return Some(format!("not before {}", begin.strftime("%Y-%m-%d %H:%M:%S UTC")));
         }
-        if let Some(failed) = job.status.failed_starts.filter(|failed| failed.retry_at > self.now) {
+        if let Some(failed) = super::start_pause::current(job, self.now) {
             return Some(format!("pausing after {} failed starts: {}", failed.count, job.status.before));
         }
         match others.check_dependencies(job, self.now) {

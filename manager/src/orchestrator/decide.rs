@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hoist_proto::{
-    clock::Timestamp,
+    clock::{Timestamp, is_pausing},
     id::TaskId,
     spec::{Availability, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
 };
@@ -13,7 +13,7 @@ use hoist_store::Tables;
 use super::{ReconcileDecision, ReconcileStep, job, reaper, slot, update};
 use crate::{
     placement,
-    tasks::{self, RestartVerdict, saturating_add_time, verdict},
+    tasks::{self, RestartVerdict, verdict},
 };
 
 /// The input of a pass, and its decisions so far.
@@ -102,10 +102,9 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
             _ => None,
         })
         .collect();
-    // A start time beyond the restart delay was written by a clock that was ahead.
     let delay = service.spec.task.restart.as_ref().map_or(Duration::ZERO, |policy| policy.delay);
     let mut start = |task: &Task, decision_wake: &mut Option<Timestamp>| {
-        if let Some(at) = task.start_after.filter(|at| *at > now && *at <= saturating_add_time(now, delay)) {
+        if let Some(at) = task.start_after.filter(|at| is_pausing(*at, delay, now)) {
             *decision_wake = Some(decision_wake.map_or(at, |wake| wake.min(at)));
             return false;
         }

@@ -1,13 +1,11 @@
 //! Creates the next task of a slot.
 
-use hoist_proto::spec::{RestartPolicy, Service, Task, TaskState};
-
-use super::{
-    ReconcileStep,
-    decide::ReconcileContext,
-    slot::ServiceSlot,
-    update::{is_paused, is_within},
+use hoist_proto::{
+    clock::is_within,
+    spec::{RestartPolicy, Service, Task, TaskState},
 };
+
+use super::{ReconcileStep, decide::ReconcileContext, slot::ServiceSlot, update::is_paused};
 use crate::{
     networks::is_cluster,
     tasks::{

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hoist_proto::{
-    clock::Timestamp,
+    clock::{Timestamp, is_within},
     spec::{
         FailureAction, HealthState, Service, ServiceLifecycle, Task, TaskState, TaskStatus, UpdateConfig, UpdateState,
         UpdateStatus,
@@ -222,12 +222,6 @@ fn replace(context: &mut ReconcileContext<'_>, service: &Service, slot: &Service
             create(context, service, slot, cause);
         }
     }
-}
-
-/// Whether less than `time` has passed since `since`. A time in the future was written by a clock that was ahead, and
-/// counts as long past.
-pub(super) fn is_within(since: Timestamp, time: Duration, now: Timestamp) -> bool {
-    since <= now && now < saturating_add_time(since, time)
 }
 
 /// Whether an updated task still counts against the parallelism.

@@ -19,6 +19,8 @@ mod batch;
 mod batch_tests;
 mod begin;
 #[cfg(test)]
+mod clock_tests;
+#[cfg(test)]
 mod device_tests;
 mod expiry;
 mod hosts;

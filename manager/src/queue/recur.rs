@@ -1,7 +1,7 @@
 //! Creates scheduled jobs when they are due, exactly once, regardless of which manager is the leader.
 
 use hoist_proto::{
-    clock::Timestamp,
+    clock::{MAX_CLOCK_CORRECTION, Timestamp},
     spec::{JobSpec, Queue, QueueCaller, RecurringJob},
 };
 use hoist_store::{Store, StoreError, Tx};
@@ -51,15 +51,31 @@ pub(super) async fn renew_images(store: &Store, images: &dyn ImageSource) -> Res
 pub(super) fn create_due_jobs(tx: &mut Tx<'_>, now: Timestamp) -> Result<Option<Timestamp>, StoreError> {
     let Some(queue) = tx.queue().filter(|queue| !queue.crons.is_empty()).cloned() else { return Ok(None) };
     for (name, cron) in &queue.crons {
-        if cron.next.is_some_and(|next| next <= now) {
-            let changed = make(tx, name, cron.clone(), now);
-            tx.modify::<Queue>(&queue.id, |queue| {
-                queue.crons.insert(name.clone(), changed);
-            })?;
-        }
+        let changed = if cron.next.is_some_and(|next| next <= now) {
+            make(tx, name, cron.clone(), now)
+        } else if let Some(next) = corrected_next_run(cron, now) {
+            tracing::warn!(schedule = name, %next, "a clock was far ahead; the schedule begins again");
+            RecurringJob { next: Some(next), ..cron.clone() }
+        } else {
+            continue;
+        };
+
+        tx.modify::<Queue>(&queue.id, |queue| {
+            queue.crons.insert(name.clone(), changed);
+        })?;
     }
     let crons = tx.queue().map(|queue| queue.crons.clone()).unwrap_or_default();
     Ok(crons.values().filter_map(|cron| cron.next).min())
+}
+
+/// Returns the time of the next run, if the stored one was planned by a clock that was far ahead.
+fn corrected_next_run(cron: &RecurringJob, now: Timestamp) -> Option<Timestamp> {
+    let horizon = now.checked_add(MAX_CLOCK_CORRECTION).ok()?;
+    let planned = cron.next.filter(|next| *next > horizon)?;
+
+    let (schedule, zone) = read_schedule(&cron.spec.schedule, &cron.spec.zone).ok()?;
+    let skips_runs = schedule.after(horizon, &zone)? < planned;
+    if skips_runs { schedule.after(now, &zone) } else { None }
 }
 
 /// Creates a job that is due; returns the updated schedule.

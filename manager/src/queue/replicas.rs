@@ -4,13 +4,12 @@
 //! have a node, which they get from their job. The job belongs to the slot: a replica that is restarted or updated keeps
 //! its devices, and does not lose them to a job that is waiting.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::NodeId,
     spec::{
-        AssignedDevice, FailedStarts, Job, JobState, ReplicaAllocation, ReplicaSlot, ServiceLifecycle, ServiceMode,
-        Task, TaskState,
+        AssignedDevice, Job, JobState, ReplicaAllocation, ReplicaSlot, ServiceLifecycle, ServiceMode, Task, TaskState,
     },
 };
 use hoist_scheduler::faulty_device;
@@ -18,13 +17,10 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use crate::{
     device_use::DeviceUsageTracker,
-    jobs::{AttemptOutcome, close, close_with_usage, count, replicas},
+    jobs::{AttemptOutcome, close, close_with_usage, count, replicas, start_pause},
     marks::QUEUED_MESSAGE,
-    tasks::{RestartVerdict, is_lost, saturating_add_time, verdict},
+    tasks::{RestartVerdict, is_lost, verdict},
 };
-
-/// The pause before a replica that the scheduler has refused gets another allocation.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Brings the jobs of all replicas in line with their tasks.
 pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), StoreError> {
@@ -163,9 +159,8 @@ fn withdraw(tx: &mut Tx<'_>, job: &Job, task: &Task, why: String) -> Result<(), 
     tx.modify::<Task>(&task.id, |task| (task.node, task.devices, task.status.error) = (None, Vec::new(), None))?;
     count(tx, job, now, job.status.used, false)?;
     tx.modify::<Job>(&job.id, |job| {
+        job.status.failed_starts = Some(start_pause::after_failure(job, now));
         let status = &mut job.status;
-        let count = status.failed_starts.map_or(1, |failed| failed.count.saturating_add(1));
-        status.failed_starts = Some(FailedStarts { count, retry_at: saturating_add_time(now, RETRY_PAUSE) });
         (status.state, status.started, status.allocation, status.before) = (JobState::Pending, None, None, why);
         status.used = Default::default();
         status.nodes.clear();

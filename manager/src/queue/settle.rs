@@ -16,14 +16,15 @@ use super::{
 };
 use crate::{
     device_use::DeviceUsageTracker,
-    jobs::{self, AttemptOutcome, DependencyStatus, JobStateIndex, close, close_with_usage, count, drop_service, end},
+    jobs::{
+        self, AttemptOutcome, DependencyStatus, JobStateIndex, close, close_with_usage, count, drop_service, end,
+        start_pause,
+    },
     tasks::{self, is_unreachable, may_be_running, node_name},
 };
 
 /// A job fails once its nodes could not start it this many times in a row.
 const MAX_FAILED_STARTS: u32 = 12;
-/// The longest pause between such attempts. The first one is repeated at once; then the pause doubles from two seconds.
-const MAX_START_PAUSE: Duration = Duration::from_secs(300);
 
 /// Checks every job that has not ended; returns the next time at which something is due.
 pub(crate) fn settle(
@@ -52,7 +53,7 @@ pub(crate) fn settle(
         } else {
             let begin = job.spec.begin.filter(|begin| *begin > now);
             let met = if let DependencyStatus::Waits(_, until) = depends { until } else { None };
-            let retry = job.status.failed_starts.map(|failed| failed.retry_at).filter(|at| *at > now);
+            let retry = start_pause::current(&job, now).map(|failed| failed.retry_at);
             [job.spec.deadline, begin, met, retry].into_iter().flatten().for_each(&mut alarm);
         }
     }
@@ -273,10 +274,7 @@ fn failed_starts(tables: &Tables, job: &Job, now: Timestamp) -> Option<FailedSta
     if !tables.tasks_of(job.status.service.as_ref()?).any(|task| is_refused(task)) {
         return None;
     }
-    let before = job.status.failed_starts.map_or(0, |failed| failed.count);
-    let pause =
-        if before == 0 { Duration::ZERO } else { Duration::from_secs(1 << before.min(16)).min(MAX_START_PAUSE) };
-    Some(FailedStarts { count: before + 1, retry_at: now.checked_add(pause).unwrap_or(now) })
+    Some(start_pause::after_failure(job, now))
 }
 
 /// Ends a job that no longer runs, or puts it back into the queue.
