@@ -114,7 +114,8 @@ pub trait Machine: Containers {
         let _ = table;
     }
 
-    /// Removes networks and volumes whose records are gone: networks once no container uses them, volumes now or never.
+    /// Removes networks and volumes whose records are gone: networks once no container uses them, volumes only if a command
+    /// is waiting for that now.
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {
         let _ = (networks, volumes);
     }

@@ -296,9 +296,8 @@ impl Worker {
             Item::Volume(json) => {
                 let volume: ClusterVolume = json::from_slice(&json)?;
                 if remove {
-                    // Remove only volumes that were marked for removal: data must survive mistakes.
                     let removed = known.assigned.volumes.remove(&volume.id);
-                    gone.volumes.extend(removed.filter(|volume| volume.removing));
+                    gone.volumes.extend(removed.filter(|volume| volume.project.is_some()));
                 } else {
                     seen.volumes.insert(volume.id.clone());
                     known.assigned.volumes.insert(volume.id.clone(), volume);
@@ -385,7 +384,7 @@ impl Worker {
         gone.networks.extend(unseen.iter().filter_map(|id| assigned.networks.remove(id)));
         let unseen: Vec<_> = assigned.volumes.keys().filter(|id| !seen.volumes.contains(*id)).cloned().collect();
         let removed = unseen.iter().filter_map(|id| assigned.volumes.remove(id));
-        gone.volumes.extend(removed.filter(|volume| volume.removing));
+        gone.volumes.extend(removed.filter(|volume| volume.project.is_some()));
     }
 
     fn spawn(&self, task: Task) -> TaskLoopHandle {

@@ -23,6 +23,7 @@ pub mod ca;
 mod caller;
 mod claims;
 pub mod control;
+mod deletion_orders;
 mod device_use;
 pub mod dispatcher;
 mod error;

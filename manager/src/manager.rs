@@ -160,8 +160,14 @@ impl Manager {
             own.images.clone(),
             cancel.child_token(),
         );
-        let dispatcher =
-            Dispatcher::new(store.clone(), progress, control.inner.routes.clone(), leadership.clone(), callers);
+        let dispatcher = Dispatcher::new(
+            store.clone(),
+            progress,
+            control.inner.routes.clone(),
+            control.inner.deletions.clone(),
+            leadership.clone(),
+            callers,
+        );
         let mut running = JoinSet::new();
         if let Some(peers) = peers.clone() {
             let (store, cancel) = (store.clone(), cancel.child_token());

@@ -93,6 +93,13 @@ impl TestLab {
         self.hoist(&[&["lab"], words].concat())
     }
 
+    /// Sends a signal to a machine's daemon, such as `STOP` to make it hang.
+    pub fn signal_daemon(&self, node: &str, signal: &str) {
+        let file = self.path().join(format!("r/lab/lab/{node}/hoist.pid"));
+        let pid = std::fs::read_to_string(file).expect("the daemon runs");
+        run(Command::new("kill").args(["-s", signal, pid.trim()])).ok();
+    }
+
     /// Runs `hoist …` with a machine's daemon.
     pub fn on(&self, node: &str, words: &[&str]) -> CommandOutput {
         self.hoist(&[&["-c", &format!("lab-{node}")], words].concat())

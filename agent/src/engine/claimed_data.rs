@@ -81,7 +81,12 @@ impl EngineMachine {
     }
 
     /// Moves the anonymous volumes of a project's removed container to the trash.
-    pub(super) async fn delete_anonymous_volumes(&self, volumes: AnonymousVolumes) {
+    pub(super) async fn delete_anonymous_volumes(&self, task: &Task, volumes: AnonymousVolumes) {
+        if !volumes.is_empty() && !self.is_deletion_ordered(task.service.as_str(), true).await {
+            tracing::info!(container = task.name, "keeping anonymous volumes: no manager has confirmed their deletion");
+            return;
+        }
+
         for (_, name) in volumes {
             if let Err(error) = self.inner.engine.delete_volume(&name, DeletionCause::Down, ClaimHolders::none()).await
             {

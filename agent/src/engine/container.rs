@@ -105,7 +105,7 @@ impl Containers for EngineMachine {
         let volumes = task.spec.remove_volumes && !uses_trash;
         match self.inner.engine.remove(id, ContainerRemoveOptions { force: true, volumes }).await {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(chain(&error)),
-            _ => self.delete_anonymous_volumes(for_trash).await,
+            _ => self.delete_anonymous_volumes(task, for_trash).await,
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
 //! - `claimed_data` gives a container the data that its slot has written, and `anonymous_volumes` passes the other anonymous
-//!   volumes on to its successor.
+//!   volumes on to its successor. `deletion` asks the leader before any of it is deleted.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
 //! - `routes` completes the table of the proxy with what only this node knows.
 //! - `images` finds nodes that have an image, `blobs` those from which to read its layers, and `pull` reports the
@@ -23,6 +23,7 @@ mod claimed_data;
 mod cluster_data;
 mod collect;
 mod container;
+mod deletion;
 mod describe;
 mod devices;
 mod images;
@@ -332,7 +333,14 @@ impl Machine for EngineMachine {
             self.inner.resources.drop_network(network).await;
         }
         for volume in volumes {
-            self.inner.resources.drop_volume(volume, &self.inner.node).await;
+            if self.is_deletion_ordered(volume.id.as_str(), volume.removing).await {
+                self.inner.resources.drop_volume(volume, &self.inner.node).await;
+            } else if volume.removing {
+                let why = "no manager has confirmed its deletion";
+                tracing::info!(volume = volume.spec.name, why, "keeping a volume");
+                let resource = format!("Volume {}", volume.spec.name);
+                self.inner.progress.publish_resource_state(&resource, "Kept", Some(why.to_owned()));
+            }
         }
     }
 }

@@ -2,6 +2,8 @@
 
 pub mod containers;
 
+use std::{io, time::Duration};
+
 use axum::{
     Json,
     body::Body,
@@ -24,8 +26,13 @@ use crate::{
     ApiState,
     body::{JsonBody, NullPreservingBody, OptionalBody},
     error::ApiError,
+    params::QueryParams,
     proxy::origin_node,
+    stream::alive::with_keepalive_every,
 };
+
+/// Over a network, only a write shows that the client has gone.
+const INTERRUPTION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> Self {
@@ -118,13 +125,32 @@ pub async fn publish_ports(With(state): With<ApiState>, Path(name): Path<String>
     Ok(lines(&state, state.control()?.publish_ports(&name)))
 }
 
-/// Gives up the anonymous volumes of the services that a request has removed, before the request ends. This goes on if the
-/// client disconnects.
-fn with_release(state: &ApiState, project: String, deletes: bool, mut events: EventStream) -> EventStream {
+/// Sends the progress of a request that removes services, and gives up their anonymous volumes before it ends. This goes on
+/// if the client disconnects, unless it deletes volumes and has said that it is `interruptible`.
+fn follow_removal(
+    state: &ApiState,
+    project: String,
+    deletes: bool,
+    params: &QueryParams,
+    mut events: EventStream,
+) -> Response {
     let (sender, receiver) = tokio::sync::mpsc::channel(1);
     let releasing = state.clone();
+    let is_interruptible = deletes && params.flag("interruptible");
+
     let forward = async move {
-        while let Some(event) = events.next().await {
+        loop {
+            let event = tokio::select! {
+                biased;
+                // Dropping the events withdraws the order to delete.
+                () = sender.closed(), if is_interruptible => {
+                    tracing::info!(project, "the client has disconnected; no more volumes are deleted");
+                    None
+                }
+                event = events.next() => event,
+            };
+            let Some(event) = event else { break };
+
             if matches!(event, ProjectEvent::Done | ProjectEvent::Error { .. }) {
                 data::release_anonymous_volumes(&releasing, &project, deletes).await;
             }
@@ -133,7 +159,13 @@ fn with_release(state: &ApiState, project: String, deletes: bool, mut events: Ev
     };
 
     state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(forward));
-    EventStream::new(receiver)
+
+    let progress = encoded(EventStream::new(receiver));
+    if is_interruptible {
+        stream_response(state, with_keepalive_every(INTERRUPTION_CHECK_INTERVAL, progress))
+    } else {
+        stream_response(state, progress)
+    }
 }
 
 /// `POST /hoist/v1/projects/{name}/create`: like `up`, but starts nothing.
@@ -183,11 +215,12 @@ pub async fn missing_files(With(state): With<ApiState>, JsonBody(names): JsonBod
 pub async fn down(
     With(state): With<ApiState>,
     Path(name): Path<String>,
+    params: QueryParams,
     OptionalBody(options): OptionalBody<DownOptions>,
 ) -> Result<Response, ApiError> {
     let deletes = options.volumes;
     let events = state.control()?.down(&name, options);
-    Ok(lines(&state, with_release(&state, name, deletes, events)))
+    Ok(follow_removal(&state, name, deletes, &params, events))
 }
 
 /// `POST /hoist/v1/projects/{name}/stop`.
@@ -222,20 +255,28 @@ pub async fn scale(
 pub async fn rm(
     With(state): With<ApiState>,
     Path(name): Path<String>,
+    params: QueryParams,
     OptionalBody(options): OptionalBody<RmOptions>,
 ) -> Result<Response, ApiError> {
     let deletes = options.volumes;
     let events = state.control()?.rm(&name, options);
-    Ok(lines(&state, with_release(&state, name, deletes, events)))
+    Ok(follow_removal(&state, name, deletes, &params, events))
 }
 
 /// Sends events as JSON lines. If the client disconnects, the operation continues.
 fn lines(state: &ApiState, events: impl Stream<Item = ProjectEvent> + Send + 'static) -> Response {
-    let lines = events.map(|event| {
-        let mut line = serde_json::to_vec(&event).map_err(std::io::Error::other)?;
+    stream_response(state, encoded(events))
+}
+
+fn encoded(events: impl Stream<Item = ProjectEvent>) -> impl Stream<Item = io::Result<Bytes>> {
+    events.map(|event| {
+        let mut line = serde_json::to_vec(&event).map_err(io::Error::other)?;
         line.push(b'\n');
-        Ok::<_, std::io::Error>(Bytes::from(line))
-    });
+        Ok(Bytes::from(line))
+    })
+}
+
+fn stream_response(state: &ApiState, lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Response {
     let until = state.stop.clone().cancelled_owned();
     let body = Body::from_stream(lines.take_until(until));
     ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()

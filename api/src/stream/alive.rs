@@ -16,10 +16,11 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub fn with_keepalive(
     lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    broken_every(KEEPALIVE_INTERVAL, lines)
+    with_keepalive_every(KEEPALIVE_INTERVAL, lines)
 }
 
-fn broken_every(
+/// Like [`with_keepalive`], for a response whose client must be missed sooner.
+pub fn with_keepalive_every(
     silence: Duration,
     lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
@@ -47,7 +48,7 @@ mod tests {
             let _ = hears.await;
             yield Ok(Bytes::from_static(b"2"));
         };
-        let mut lines = std::pin::pin!(broken_every(Duration::from_millis(1), slow));
+        let mut lines = std::pin::pin!(with_keepalive_every(Duration::from_millis(1), slow));
         let mut next = async || lines.next().await.map(|line| line.expect("a line"));
         assert_eq!(next().await.as_deref(), Some(b"1".as_slice()));
         assert_eq!(next().await.as_deref(), Some(b"\n".as_slice()));

@@ -8,7 +8,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::ImageSource;
-use crate::{ProgressBroadcaster, routes::RouteHub};
+use crate::{ProgressBroadcaster, deletion_orders::DeletionOrders, routes::RouteHub};
 
 /// The progress of a request, line by line; the last line is [`ProjectEvent::Done`] or [`ProjectEvent::Error`].
 pub type EventStream = ReceiverStream<ProjectEvent>;
@@ -26,6 +26,7 @@ pub(crate) struct ControlApiInner {
     pub(crate) store: Store,
     pub(crate) progress: ProgressBroadcaster,
     pub(crate) routes: RouteHub,
+    pub(crate) deletions: DeletionOrders,
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
@@ -53,6 +54,7 @@ impl ControlApi {
             store,
             progress,
             routes: RouteHub::default(),
+            deletions: DeletionOrders::default(),
             node,
             images,
             requests: TaskTracker::new(),

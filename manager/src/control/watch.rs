@@ -32,7 +32,8 @@ use crate::ProgressEvent;
 pub(crate) use label::label;
 use order::StartOrder;
 pub(crate) use outcome::{OperationProgress, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach};
-use removals::RemovalReports;
+use removals::RemovalOutcome;
+pub(crate) use removals::RemovalReports;
 
 /// Each check reads all services of a request. The delay before the next check is this multiple of the check's
 /// duration, so that watching a large project costs little compared with starting it.
@@ -218,9 +219,10 @@ impl ProgressWatcher {
         if let ProjectEvent::Resource { resource, state, .. } = &event.event
             && matches!(state.as_str(), "Removed" | "Kept" | "Error")
         {
-            self.removals.note(resource, &event.node);
+            let outcome = if state == "Removed" { RemovalOutcome::Removed } else { RemovalOutcome::Kept };
+            self.removals.note(resource, &event.node, outcome);
             // A node that never had a volume reports it as removed, while the one that has it may keep it.
-            if state == "Removed" && self.removals.is_on_other_nodes(resource, &event.node) {
+            if outcome == RemovalOutcome::Removed && self.removals.is_on_other_nodes(resource, &event.node) {
                 return;
             }
         }

@@ -31,13 +31,14 @@ use hoist_proto::{
     spec::ProjectEvent,
     wire::{
         AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, ConfirmAssignmentsRequest,
-        ConfirmAssignmentsResponse, DetachRequest, DetachResponse, FindBlobRequest, FindBlobResponse, FindImageRequest,
-        FindImageResponse, FindNetworkRequest, FindNetworkResponse, FindVolumeRequest, FindVolumeResponse,
-        HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest,
-        ListInUseResponse, ProgressReport, ProgressSummary, ReportBlobsRequest, ReportBlobsResponse,
-        ReportClaimsRequest, ReportClaimsResponse, ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest,
-        ReportProxyResponse, RoutesMessage, SessionMessage, SessionRequest, UpdateTaskStatusRequest,
-        UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse, WatchRoutesRequest,
+        ConfirmAssignmentsResponse, ConfirmDeletionRequest, ConfirmDeletionResponse, DetachRequest, DetachResponse,
+        FindBlobRequest, FindBlobResponse, FindImageRequest, FindImageResponse, FindNetworkRequest,
+        FindNetworkResponse, FindVolumeRequest, FindVolumeResponse, HeartbeatRequest, HeartbeatResponse,
+        KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest, ListInUseResponse, ProgressReport,
+        ProgressSummary, ReportBlobsRequest, ReportBlobsResponse, ReportClaimsRequest, ReportClaimsResponse,
+        ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest, ReportProxyResponse, RoutesMessage,
+        SessionMessage, SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
+        WaitForWithdrawalResponse, WatchRoutesRequest,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -49,6 +50,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     ProgressBroadcaster, ProgressEvent, caller, claims,
+    deletion_orders::DeletionOrders,
     device_use::DeviceUsageTracker,
     leader::Leadership,
     placement::inventory::{self, InventoryOccasion},
@@ -83,6 +85,7 @@ pub(crate) struct DispatcherInner {
     pub(crate) store: Store,
     progress: ProgressBroadcaster,
     routes: RouteHub,
+    deletions: DeletionOrders,
     uses: DeviceUsageTracker,
     blobs: Mutex<blobs::BlobLocations>,
     sessions: Mutex<BTreeMap<SessionId, AgentSession>>,
@@ -110,6 +113,7 @@ impl Dispatcher {
         store: Store,
         progress: ProgressBroadcaster,
         routes: RouteHub,
+        deletions: DeletionOrders,
         leadership: Leadership,
         callers: CallerPolicy,
     ) -> Self {
@@ -120,6 +124,7 @@ impl Dispatcher {
                 store,
                 progress,
                 routes,
+                deletions,
                 uses: DeviceUsageTracker::default(),
                 blobs: Mutex::default(),
                 sessions,
@@ -319,6 +324,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         // If this manager has lost its leadership meanwhile, the agent has to ask the next leader.
         self.inner.leadership.require()?;
         Ok(Response::new(WaitForWithdrawalResponse {}))
+    }
+
+    async fn confirm_deletion(&self, request: Request<ConfirmDeletionRequest>) -> GrpcResult<ConfirmDeletionResponse> {
+        self.session_of(&request, &request.get_ref().session_id)?;
+        let is_ordered = self.inner.deletions.is_ordered(&request.get_ref().record_id);
+        Ok(Response::new(ConfirmDeletionResponse { is_ordered }))
     }
 
     async fn update_task_status(

@@ -273,8 +273,8 @@ impl<'a> VolumeSearch<'a> {
         }
 
         let Some((first, nodes)) = known.first() else {
-            return match self.slots.newest.get(&self.task.slot) {
-                // Older versions did not record where the volume is.
+            return match self.own_node() {
+                // Older versions did not record where the volume is, and a `down` that was cut short loses the record.
                 Some(own) => on_nodes(vec![own.clone()], first),
                 None => DataAffinity::Rather(companions.nodes(self.tables, self.task)),
             };

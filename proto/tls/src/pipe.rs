@@ -86,6 +86,13 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        async fn confirm_deletion(
+            &self,
+            _: Request<wire::ConfirmDeletionRequest>,
+        ) -> Result<Response<wire::ConfirmDeletionResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn update_task_status(
             &self,
             _: Request<UpdateTaskStatusRequest>,

@@ -4,6 +4,7 @@
 //! (`writer.c`) judge: each finds all rows that it has acknowledged, is the only one, and runs again in the end.
 
 mod commands;
+mod deletion;
 mod disks;
 pub mod kinds;
 mod operations;

@@ -9,6 +9,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
     layered: true,
     table: &[
         ("caller", &[]),
+        ("deletion_orders", &[]),
         ("device_use", &[]),
         ("error", &[]),
         ("hash", &[]),
@@ -43,6 +44,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "ca",
                 "caller",
                 "claims",
+                "deletion_orders",
                 "device_use",
                 "jobs",
                 "leader",
@@ -62,6 +64,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
             &[
                 "ca",
                 "claims",
+                "deletion_orders",
                 "hash",
                 "images",
                 "jobs",

@@ -381,8 +381,11 @@ pub async fn change(
     options: &impl Serialize,
 ) -> CommandResult {
     let path = format!("/hoist/v1/projects/{}/{verb}", path_segment(project));
+    // After Ctrl-C, no more volumes are deleted.
+    let request = context.client.post(path).query("interruptible", "1").json(options)?;
+
     let stop = StopTimer::begin();
-    follow::follow(context, args, verb, context.client.post(path).json(options)?).await?;
+    follow::follow(context, args, verb, request).await?;
     if verb != "start" {
         stop.explain_project(context, project).await;
     }

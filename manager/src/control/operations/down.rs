@@ -1,48 +1,43 @@
 //! `down`: removes containers in reverse order of dependency, then networks, and volumes if requested.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use hoist_convert::pre_start;
 use hoist_proto::{
-    id::{NodeId, ServiceId},
+    id::{ServiceId, VolumeId},
     spec::{
-        ClusterNetwork, ClusterVolume, DataKind, DownOptions, ImageRemoval, Mount, NodeState, ProjectEvent, Service,
-        ServiceLifecycle, TaskSpec,
+        ClusterNetwork, DataKind, DownOptions, ImageRemoval, NodeState, ProjectEvent, Service, ServiceLifecycle,
+        TaskSpec,
     },
 };
 use hoist_store::{RecordIndex, Tx};
 use tokio::sync::mpsc;
 
-use super::lifecycle::chosen;
+use super::{down_volumes, lifecycle::chosen};
 use crate::control::{
     ControlApi, ControlError, EventStream,
     watch::{OperationFailure, OperationProgress, ProgressWatcher, all_gone, out_of_reach},
 };
-use crate::{
-    claims, revisions,
-    tasks::{node_name, unreachable_hint},
-};
+use crate::{claims, deletion_orders::DeletionOrder, revisions, tasks::node_name};
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
 const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The objects that a `down` is removing.
 #[derive(Debug, Default)]
-struct PendingRemovals {
+pub(super) struct PendingRemovals {
     services: BTreeSet<ServiceId>,
+    /// The services whose anonymous volumes are to be deleted.
+    emptied: Vec<Arc<Service>>,
+    /// The named volumes that are to be deleted, if nothing else needs them.
+    pub(super) volumes: Vec<VolumeId>,
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
-    resources: Vec<String>,
-    /// The nodes that have each of these volumes.
-    holders: BTreeMap<String, BTreeSet<NodeId>>,
+    pub(super) resources: Vec<String>,
     images: Vec<String>,
     /// The networks and volumes that stay, each with the service of another project that uses it.
-    shared: Vec<(String, String)>,
+    pub(super) shared: Vec<(String, String)>,
     /// The removals that cannot be completed because a node is down.
-    unfinished: Vec<String>,
+    pub(super) unfinished: Vec<String>,
 }
 
 impl ControlApi {
@@ -59,20 +54,23 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
+        let order = self.inner.deletions.begin(events);
         let outcome = self
             .inner
             .store
             .update(|tx| {
                 let going = mark(tx, name, &options)?;
-                give_up_lost_volumes(tx, &going)?;
+                if options.volumes {
+                    going.services.iter().for_each(|id| order.add(id.as_str()));
+                }
+                give_up_lost_anonymous_volumes(tx, &going)?;
                 revisions::forget_if_gone(tx, name)?;
                 watcher.record_baseline(tx, going.services.iter().cloned());
                 watcher.watch_resources(tx, name);
-                watcher.removals.expect_from(going.holders.clone());
                 Ok(going)
             })
             .await;
-        let going = match outcome {
+        let mut going = match outcome {
             Err(ControlError::NoSuchProject(_)) if !options.images_in_file.is_empty() => {
                 PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() }
             }
@@ -83,35 +81,76 @@ impl ControlApi {
             }
             other => other?,
         };
+
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
-        for (resource, user) in going.shared.iter().cloned() {
-            let error = Some(format!("{user} uses it"));
-            let _ = events.send(ProjectEvent::Resource { resource, state: "Kept".into(), error }).await;
+        for service in &going.emptied {
+            going
+                .unfinished
+                .extend(self.inner.store.view(|tables| down_volumes::unreachable_anonymous(tables, service)));
         }
-        let acknowledged = watcher.watch_until(|tables, removals| {
-            let up = tables.nodes().iter().any(|node| node.status.state == NodeState::Ready);
-            let missing = going.resources.iter().find(|resource| up && !removals.is_complete(resource));
-            missing.map_or(OperationProgress::Done, |resource| OperationProgress::Pending(resource.clone()))
-        });
-        match tokio::time::timeout(REMOVAL_ACK_TIMEOUT, acknowledged).await {
-            Ok(outcome) => outcome?,
-            Err(_) => return Err(self.unconfirmed_removal(&going, &watcher)),
-        }
+        self.remove_resources(&mut going, order, &mut watcher, events).await?;
+
         for image in &going.images {
             self.remove_image(image, events).await;
         }
         if going.unfinished.is_empty() { Ok(()) } else { Err(OperationFailure(going.unfinished.join("\n"))) }
     }
 
-    fn unconfirmed_removal(&self, going: &PendingRemovals, watcher: &ProgressWatcher) -> OperationFailure {
-        let Some(node) = going.resources.iter().find_map(|resource| watcher.removals.silent_holder(resource)) else {
-            return OperationFailure("networks and volumes are still being removed".into());
+    /// Orders the deletion of the named volumes, and waits until they and the networks are gone.
+    async fn remove_resources(
+        &self,
+        going: &mut PendingRemovals,
+        order: Arc<DeletionOrder>,
+        watcher: &mut ProgressWatcher,
+        events: &mpsc::Sender<ProjectEvent>,
+    ) -> Result<(), OperationFailure> {
+        let store = &self.inner.store;
+        let mut marked = Vec::new();
+        if !going.volumes.is_empty() && order.holds() {
+            marked = store.update(|tx| down_volumes::mark(tx, going, &order)).await.map_err(ControlError::from)?;
+        }
+        for (resource, user) in going.shared.iter().cloned() {
+            let error = Some(format!("{user} uses it"));
+            let _ = events.send(ProjectEvent::Resource { resource, state: "Kept".into(), error }).await;
+        }
+
+        watcher.removals.expect_from(store.view(|tables| down_volumes::holders(tables, &marked)));
+        let outcome = self.wait_for_removals(going, watcher).await;
+        drop(order);
+
+        for volume in store.view(|tables| down_volumes::survivors(tables, &marked, &watcher.removals)) {
+            tracing::info!(volume = volume.spec.name, "a volume was not deleted, and stays with its project");
+            store.update(|tx| down_volumes::restore_record(tx, volume)).await.map_err(ControlError::from)?;
+        }
+        outcome
+    }
+
+    async fn wait_for_removals(
+        &self,
+        going: &PendingRemovals,
+        watcher: &mut ProgressWatcher,
+    ) -> Result<(), OperationFailure> {
+        let reported = watcher.watch_until(|tables, removals| {
+            let up = tables.nodes().iter().any(|node| node.status.state == NodeState::Ready);
+            let is_awaited = |resource: &str| {
+                up && !removals.is_reported(resource)
+                    || removals.silent_holders(resource).any(|node| !down_volumes::is_down(tables, node))
+            };
+            let missing = going.resources.iter().find(|resource| is_awaited(resource));
+            missing.map_or(OperationProgress::Done, |resource| OperationProgress::Pending(resource.clone()))
+        });
+        let outcome = match tokio::time::timeout(REMOVAL_ACK_TIMEOUT, reported).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(failure)) => return Err(failure),
+            Err(_) => Err(OperationFailure("networks and volumes are still being removed".into())),
         };
 
+        let silent = going.resources.iter().find_map(|resource| watcher.removals.silent_holders(resource).next());
+        let Some(node) = silent else { return outcome };
         let node = self.inner.store.view(|tables| node_name(tables, node));
-        OperationFailure(format!(
-            "node {node} has not confirmed the removal of its volumes; when it answers again, see \"hoist volume ls --all-nodes\""
-        ))
+        Err(OperationFailure(format!(
+            "node {node} has not confirmed the removal of its volumes; repeat the command when it answers again"
+        )))
     }
 
     async fn remove_image(&self, image: &str, events: &mpsc::Sender<ProjectEvent>) {
@@ -130,24 +169,16 @@ impl ControlApi {
     }
 }
 
-/// Ends the claims of removed nodes on the volumes that this `down` would have deleted or given up there.
-fn give_up_lost_volumes(tx: &mut Tx<'_>, going: &PendingRemovals) -> Result<(), ControlError> {
-    claims::record::end_lost(tx, |record, data| match data.kind {
-        DataKind::AnonymousVolume => going.services.contains(&record.claim.service),
-        DataKind::Volume => going.resources.contains(&format!("Volume {}", data.source)),
-        DataKind::Directory | DataKind::File | DataKind::Disk => false,
+/// Ends the claims of removed nodes on the anonymous volumes that this `down` would have deleted or given up there.
+fn give_up_lost_anonymous_volumes(tx: &mut Tx<'_>, going: &PendingRemovals) -> Result<(), ControlError> {
+    claims::record::end_lost(tx, |record, data| {
+        data.kind == DataKind::AnonymousVolume && going.services.contains(&record.claim.service)
     })?;
     Ok(())
 }
 
-/// Returns whether a volume's name can have come from a template, such as `data-{{.Task.Slot}}`.
-fn fills_in(name: &str, template: &str) -> bool {
-    let ends = template.split_once("{{").zip(template.rsplit_once("}}"));
-    ends.is_some_and(|((start, _), (_, end))| name.starts_with(start) && name.ends_with(end))
-}
-
 /// Names a service or a job that is not being removed and `uses` something.
-fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
+pub(super) fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
     let mut staying = tx.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
     let user = &staying.find(|service| uses(&service.spec.task))?.spec;
 
@@ -157,7 +188,7 @@ fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
     })
 }
 
-/// Marks the project's objects for removal, in one transaction.
+/// Marks the project's services and networks for removal, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<PendingRemovals, ControlError> {
     let mut going = PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() };
     let mut networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
@@ -211,6 +242,9 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
             service.spec.remove_volumes = options.volumes;
         })?;
     }
+    if options.volumes {
+        going.emptied = leaving;
+    }
     going.images.sort();
     going.images.dedup();
     if !options.services.is_empty() {
@@ -226,40 +260,8 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         going.resources.push(resource);
         tx.modify::<ClusterNetwork>(&network.id, |network| network.removing = true)?;
     }
-    let staying_volume = |id| staying.iter().any(|service| service.spec.task.volumes.contains(id));
-    let is_in_use = |volume: &ClusterVolume| match (&options.volume_names, &options.volumes_in_use) {
-        (Some(names), _) if !volume.external => {
-            let mut templates =
-                volumes.iter().filter(|other| other.key == volume.key && names.contains(&other.spec.name));
-            names.contains(&volume.spec.name)
-                || templates.any(|template| fills_in(&volume.spec.name, &template.spec.name))
-        }
-        (_, Some(keys)) => volume.key.as_ref().is_some_and(|key| keys.contains(key)),
-        (_, None) => true,
-    };
-    for volume in volumes.iter().filter(|volume| options.volumes && !staying_volume(&volume.id) && is_in_use(volume)) {
-        let is_down = |node: &&NodeId| tx.nodes().get(node).is_some_and(|node| node.status.state == NodeState::Down);
-        if let Some(node) = volume.nodes.iter().find(is_down) {
-            going.unfinished.push(format!(
-                "volume {} is kept, because it is on {}",
-                volume.spec.name,
-                unreachable_hint(tx, node)
-            ));
-            continue;
-        }
-        let resource = format!("Volume {}", volume.spec.name);
-        let mounts = |task: &TaskSpec| {
-            task.container.mounts.iter().filter_map(Mount::named_volume).any(|name| name == volume.spec.name)
-        };
-        if let Some(user) = other_user(tx, |task| task.volumes.contains(&volume.id) || mounts(task)) {
-            going.shared.push((resource, user));
-            continue;
-        }
-
-        let holders = volume.nodes.iter().filter(|node| tx.nodes().get(node).is_some());
-        going.holders.insert(resource.clone(), holders.cloned().collect());
-        going.resources.push(resource);
-        tx.modify::<ClusterVolume>(&volume.id, |volume| volume.removing = true)?;
+    if options.volumes {
+        going.volumes = down_volumes::select(&volumes, &staying, options);
     }
     Ok(going)
 }

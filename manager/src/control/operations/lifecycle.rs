@@ -189,6 +189,7 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
+        let order = self.inner.deletions.begin(events);
         let (going, running) = self
             .inner
             .store
@@ -207,6 +208,9 @@ impl ControlApi {
                         continue;
                     }
                     going.insert(service.id.clone());
+                    if options.volumes {
+                        order.add(service.id.as_str());
+                    }
                     tx.modify::<Service>(&service.id, |service| {
                         service.spec.lifecycle = ServiceLifecycle::Removed;
                         service.spec.stop_timeout = options.timeout;

@@ -1,6 +1,7 @@
 //! Requests that modify a project: each writes in one transaction and then watches the result.
 
 mod down;
+mod down_volumes;
 mod lifecycle;
 mod prepare;
 mod rollback;

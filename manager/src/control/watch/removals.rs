@@ -9,7 +9,13 @@ use hoist_proto::id::NodeId;
 pub(crate) struct RemovalReports {
     /// The nodes that have a volume. Every node reports on it, but only these know what has become of the data.
     holders: BTreeMap<String, BTreeSet<NodeId>>,
-    reporters: BTreeMap<String, BTreeSet<NodeId>>,
+    reports: BTreeMap<String, BTreeMap<NodeId, RemovalOutcome>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RemovalOutcome {
+    Removed,
+    Kept,
 }
 
 impl RemovalReports {
@@ -17,21 +23,29 @@ impl RemovalReports {
         self.holders = holders;
     }
 
-    pub(super) fn note(&mut self, resource: &str, node: &NodeId) {
-        self.reporters.entry(resource.to_owned()).or_default().insert(node.clone());
+    pub(super) fn note(&mut self, resource: &str, node: &NodeId, outcome: RemovalOutcome) {
+        self.reports.entry(resource.to_owned()).or_default().insert(node.clone(), outcome);
     }
 
     pub(super) fn is_on_other_nodes(&self, resource: &str, node: &NodeId) -> bool {
         self.holders.get(resource).is_some_and(|holders| !holders.is_empty() && !holders.contains(node))
     }
 
-    pub(crate) fn is_complete(&self, resource: &str) -> bool {
-        self.reporters.contains_key(resource) && self.silent_holder(resource).is_none()
+    pub(crate) fn is_reported(&self, resource: &str) -> bool {
+        self.reports.contains_key(resource)
     }
 
-    /// Returns a node that has a volume, and has not reported on it.
-    pub(crate) fn silent_holder(&self, resource: &str) -> Option<&NodeId> {
-        let reporters = self.reporters.get(resource);
-        self.holders.get(resource)?.iter().find(|node| reporters.is_none_or(|reporters| !reporters.contains(*node)))
+    /// Returns the nodes that have a volume, and have not reported on it.
+    pub(crate) fn silent_holders(&self, resource: &str) -> impl Iterator<Item = &NodeId> {
+        self.holders.get(resource).into_iter().flatten().filter(|node| self.outcome(resource, node).is_none())
+    }
+
+    pub(crate) fn may_have_kept(&self, resource: &str, node: &NodeId) -> bool {
+        let is_holder = self.holders.get(resource).is_some_and(|holders| holders.contains(node));
+        is_holder && self.outcome(resource, node) != Some(RemovalOutcome::Removed)
+    }
+
+    fn outcome(&self, resource: &str, node: &NodeId) -> Option<RemovalOutcome> {
+        self.reports.get(resource)?.get(node).copied()
     }
 }

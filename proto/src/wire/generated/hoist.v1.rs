@@ -362,6 +362,19 @@ pub struct WaitForWithdrawalRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WaitForWithdrawalResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmDeletionRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// The id of a named volume's record, or for anonymous volumes that of their service.
+    #[prost(string, tag = "2")]
+    pub record_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmDeletionResponse {
+    #[prost(bool, tag = "1")]
+    pub is_ordered: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignmentChange {
     #[prost(enumeration = "assignment_change::Action", tag = "1")]
     pub action: i32,
@@ -753,6 +766,31 @@ pub mod dispatcher_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "WaitForWithdrawal"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns whether a command is waiting for the deletion of volumes. Assignments may arrive long after it has failed.
+        pub async fn confirm_deletion(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmDeletionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmDeletionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/ConfirmDeletion",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ConfirmDeletion"));
             self.inner.unary(req, path, codec).await
         }
         /// Reports the states of tasks, in batches.
@@ -1187,6 +1225,14 @@ pub mod dispatcher_server {
             tonic::Response<super::WaitForWithdrawalResponse>,
             tonic::Status,
         >;
+        /// Returns whether a command is waiting for the deletion of volumes. Assignments may arrive long after it has failed.
+        async fn confirm_deletion(
+            &self,
+            request: tonic::Request<super::ConfirmDeletionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmDeletionResponse>,
+            tonic::Status,
+        >;
         /// Reports the states of tasks, in batches.
         async fn update_task_status(
             &self,
@@ -1595,6 +1641,51 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WaitForWithdrawalSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/ConfirmDeletion" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmDeletionSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::ConfirmDeletionRequest>
+                    for ConfirmDeletionSvc<T> {
+                        type Response = super::ConfirmDeletionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmDeletionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::confirm_deletion(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmDeletionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,0 +1,157 @@
+//! A deletion happens during its command or not at all.
+
+use std::{
+    fs,
+    process::{Child, Stdio},
+};
+
+use crate::support::{HOIST, shop::ShopLab, wait_until};
+
+/// Its first start writes its host name into both volumes. While `/slow` exists, it does not stop.
+const YAML: &str = r#"
+services:
+  db:
+    image: busybox
+    stop_grace_period: 5m
+    command:
+      - sh
+      - -c
+      - |
+        trap 'echo stopping; while test -e /slow; do sleep 0.1; done; exit' TERM
+        for place in named anonymous; do test -e /$$place/rows || hostname >/$$place/rows; done
+        touch /ready
+        sleep 1000 & wait
+    healthcheck: {test: [CMD, test, -e, /ready], interval: 100ms}
+    volumes: ['data:/named', /anonymous]
+    deploy: {placement: {constraints: [node.hostname == w1]}}
+volumes: {data: {}}
+"#;
+
+#[derive(Debug, PartialEq)]
+struct Rows {
+    named: String,
+    anonymous: String,
+}
+
+fn up(shop: &ShopLab, file: &str) -> Rows {
+    shop.write("compose.yaml", file);
+    shop.m1("up -d --wait").ok();
+    let read = |place| shop.m1(&format!("compose exec -T db cat /{place}/rows")).ok();
+    Rows { named: read("named"), anonymous: read("anonymous") }
+}
+
+/// Starts a command of `compose`, and returns while the database is stopping.
+fn begin_removal(shop: &ShopLab, manager: &str, words: &[&str]) -> Child {
+    shop.at("w1", "exec shop-db-1 touch /slow").ok();
+    let mut command = shop.command(HOIST);
+    command.args(["-c", &format!("lab-{manager}"), "compose", "-p", "shop"]).args(words);
+
+    let child = command.stderr(Stdio::null()).spawn().unwrap();
+    shop.wait_for("w1", "logs shop-db-1", "stopping");
+    child
+}
+
+/// Returns how often a manager has noticed that a client is gone.
+fn interruptions(shop: &ShopLab) -> usize {
+    let log = |node| fs::read_to_string(shop.path().join(format!("r/lab/lab/{node}/daemon.log"))).unwrap();
+    ["m1", "m2"].map(log).concat().matches("no more volumes are deleted").count()
+}
+
+fn let_the_database_stop(shop: &ShopLab) {
+    // The container may end before this command does.
+    shop.at("w1", "exec shop-db-1 rm /slow");
+    wait_for_removal(shop);
+}
+
+fn wait_for_removal(shop: &ShopLab) {
+    assert!(wait_until(|| shop.at("w1", "ps -aq").ok().is_empty()));
+    assert!(wait_until(|| shop.m1("compose ps -aq").code == 0 && shop.m1("service ls -q").stdout.is_empty()));
+}
+
+/// Runs `down -v`, which must succeed, and returns its messages.
+fn down(shop: &ShopLab) -> String {
+    shop.m1("down -v -t 0 2>&1").ok()
+}
+
+/// Runs `down -v` while the worker's daemon is frozen, and returns its error.
+fn down_while_the_worker_hangs(shop: &ShopLab) -> String {
+    shop.signal_daemon("w1", "STOP");
+    let output = shop.m1("down -v");
+    shop.signal_daemon("w1", "CONT");
+
+    shop.wait_for("m1", "node ls --format '{{.Hostname}} {{.Status}}'", "w1 Ready");
+    wait_for_removal(shop);
+    output.fails(1)
+}
+
+#[test]
+fn an_interrupted_command_deletes_nothing_later() {
+    let shop = ShopLab::new(2, 1);
+    let rows = up(&shop, YAML);
+
+    for (manager, words) in [("m1", ["down", "-v"]), ("m2", ["down", "-v"]), ("m1", ["rm", "-fsv"])] {
+        let mut command = begin_removal(&shop, manager, &words);
+        let before = interruptions(&shop);
+        command.kill().unwrap();
+        command.wait().unwrap();
+        assert!(wait_until(|| interruptions(&shop) > before));
+
+        let_the_database_stop(&shop);
+        assert_eq!(up(&shop, YAML), rows, "{words:?} on {manager}");
+    }
+}
+
+#[test]
+fn a_command_that_has_failed_with_its_leader_deletes_nothing_later() {
+    let shop = ShopLab::new(1, 1);
+    let rows = up(&shop, YAML);
+
+    let mut command = begin_removal(&shop, "m1", &["down", "-v"]);
+    shop.lab(&["kill", "m1"]).ok();
+    assert!(!command.wait().unwrap().success());
+    shop.lab(&["start", "m1"]).ok();
+
+    let_the_database_stop(&shop);
+    assert_eq!(up(&shop, YAML), rows);
+}
+
+#[test]
+fn a_node_that_hangs_with_its_containers_deletes_nothing_later() {
+    let shop = ShopLab::new(1, 1);
+    let rows = up(&shop, YAML);
+
+    let error = down_while_the_worker_hangs(&shop);
+    assert_eq!(up(&shop, YAML), rows);
+    assert!(error.contains("shop_data is kept") && error.contains("/anonymous is kept"), "{error}");
+}
+
+#[test]
+fn a_node_that_hangs_after_the_order_was_sent_deletes_nothing_until_it_is_repeated() {
+    let shop = ShopLab::new(1, 1);
+    let rows = up(&shop, YAML);
+    shop.m1("down").ok();
+
+    assert!(down_while_the_worker_hangs(&shop).contains("node w1"));
+    assert_eq!(shop.at("w1", "volume ls --deleted -q").ok(), "");
+
+    assert!(down(&shop).contains("shop_data  Removed"));
+    assert_ne!(up(&shop, YAML).named, rows.named);
+}
+
+#[test]
+fn a_volume_that_its_node_has_kept_stays_with_the_project() {
+    let shop = ShopLab::new(1, 1);
+    let rows = up(&shop, YAML);
+    shop.shell("w1", "hoist import root.tar tools; hoist create --name user -v shop_data:/data tools true").ok();
+    // The scheduler would now prefer the other node.
+    shop.m1("service create --name load --replicas 3 --constraint node.hostname==w1 --init busybox sleep 1000").ok();
+
+    assert!(down(&shop).contains("shop_data  Kept"));
+    let renamed = YAML.replace("node.hostname == w1", "").replace("  db:", "  store:");
+    shop.up(&renamed).ok();
+    assert_eq!(shop.m1("compose exec -T store cat /named/rows").ok(), rows.named);
+
+    assert!(down(&shop).contains("shop_data  Kept"));
+    shop.at("w1", "rm user").ok();
+    assert!(down(&shop).contains("shop_data  Removed"));
+}
