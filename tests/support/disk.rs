@@ -20,9 +20,14 @@ impl TestDisk {
         Self::mount(directory, "truncate -s 4G $0.xfs; mkfs.xfs -q $0.xfs; mount -o loop $0.xfs $0; rm $0.xfs")
     }
 
-    /// Hoist takes FUSE for a file system that other machines can mount too.
+    /// Hoist takes an unknown FUSE for a file system that other machines can mount too.
     pub fn fuse(directory: &Path) -> Self {
         Self::mount(directory, "mkdir $0.files; bindfs $0.files $0")
+    }
+
+    /// A FUSE that calls itself mergerfs, with which home servers pool their disks.
+    pub fn pool(directory: &Path) -> Self {
+        Self::mount(directory, "mkdir $0.files; bindfs -o subtype=mergerfs $0.files $0")
     }
 
     fn mount(directory: &Path, command: &str) -> Self {

@@ -100,3 +100,15 @@ fn the_next_node_creates_a_shared_directory_again_only_after_down() {
     shop.shell("m1", "hoist down; hoist up -d").ok();
     assert_ne!(shop.rows(), rows);
 }
+
+#[test]
+fn a_pool_of_local_disks_keeps_its_service_on_the_node() {
+    let outside = tempfile::tempdir().unwrap();
+    let shop = ShopLab::new(1, 1);
+    let _pool = TestDisk::pool(&new_directory(outside.path(), "pool"));
+    shop.up(&database_in(&outside.path().join("pool/db").display().to_string())).ok();
+    let home = shop.node_of("shop_db");
+
+    shop.m1(&format!("node update --availability drain {home}")).ok();
+    shop.wait_for("m1", TASK_ERRORS, &format!("waiting for node {home}, which has its directory"));
+}
