@@ -182,17 +182,11 @@ impl Engine {
         })
     }
 
-    /// Returns how much containers with the label `known` have used their devices so far, by the label's value. A
-    /// container is included until it is removed.
+    /// Returns how much containers have used their devices so far, by id. A container is included until it is removed.
     ///
     /// May block while the devices are measured.
-    pub fn device_usage_by_label(&self, known: &str) -> Vec<(String, DeviceUsageTotals)> {
-        let uses = self.devices().usage_by_holder(|holder| self.inner.registry.find(holder).is_ok());
-        let labelled = |(holder, used): (String, DeviceUsageTotals)| {
-            let record = self.inner.registry.find(&holder).ok()?.record();
-            Some((record.effective.labels.get(known)?.clone(), used))
-        };
-        uses.into_iter().filter_map(labelled).collect()
+    pub fn device_usage_by_container(&self) -> Vec<(String, DeviceUsageTotals)> {
+        self.devices().usage_by_holder(|holder| self.inner.registry.find(holder).is_ok())
     }
 
     /// Connects to a port in a container. The port need not be published, and may be open on a loopback address only.

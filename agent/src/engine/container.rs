@@ -20,11 +20,11 @@ impl Containers for EngineMachine {
         if let Some(id) = id
             && let Ok(found) = engine.inspect(id).await
         {
-            return Some(self.watch(found.id.to_string()));
+            return Some(self.watch(found.id.to_string(), task));
         }
         let found = engine.inspect(&task.name).await.ok()?;
         let ours = found.effective.labels.get(TASK_SERVICE).is_some_and(|service| *service == task.service.as_str());
-        ours.then(|| self.watch(found.id.to_string()))
+        ours.then(|| self.watch(found.id.to_string(), task))
     }
 
     async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
@@ -121,7 +121,9 @@ impl Containers for EngineMachine {
 
 impl EngineMachine {
     /// Starts watching a container for its task. A later task of the slot may take over both.
-    pub(super) fn watch(&self, id: String) -> TaskContainer {
+    pub(super) fn watch(&self, id: String, task: &Task) -> TaskContainer {
+        self.inner.usage.assign(&id, task);
+
         let news = Arc::new(Notify::new());
         let mut watched = self.inner.watched.lock().unwrap_or_else(PoisonError::into_inner);
         watched.insert(id.clone(), Arc::downgrade(&news));

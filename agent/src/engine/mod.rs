@@ -3,7 +3,8 @@
 //!
 //! - `start` has the agent's settings, and starts it.
 //! - `container` and `prepare` have the steps of a task; `template`, `labels` and `devices` complete its container's
-//!   definition, as `script` does for the scripts of jobs, and `status` reads the container's state.
+//!   definition, as `script` does for the scripts of jobs, and `status` reads the container's state. `device_usage` charges
+//!   the use of devices to tasks.
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
 //!   date.
 //! - `claimed_data` gives a container the data that its slot has written, and `anonymous_volumes` passes the other anonymous
@@ -25,6 +26,7 @@ mod collect;
 mod container;
 mod deletion;
 mod describe;
+mod device_usage;
 mod devices;
 mod images;
 mod labels;
@@ -61,6 +63,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{Machine, ManagerConnection, NetworkChanges, identity, progress::ProgressPublisher, records::NodeRecords};
 use anonymous_volumes::VolumeHandover;
 use attach::NetworkAttachments;
+use device_usage::UsageByTask;
 pub use images::{ImageNodes, NoImageNodes};
 use resources::NodeResources;
 use routes::NodeRoutes;
@@ -97,6 +100,7 @@ struct EngineMachineInner {
     program: script::OwnProgram,
     /// Containers whose events tasks wait for, by id.
     watched: Mutex<HashMap<String, Weak<Notify>>>,
+    usage: UsageByTask,
     handover: VolumeHandover,
     described: Mutex<ReportedDevices>,
     releases: Mutex<collect::ReleaseImages>,
@@ -139,6 +143,7 @@ impl EngineMachine {
             dir,
             program: script::OwnProgram::new(),
             watched: Mutex::default(),
+            usage: UsageByTask::default(),
             described: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -169,6 +174,7 @@ impl EngineMachine {
             let is_gone = event.action == "destroy";
             self.wake(&event.actor.id, is_gone);
             if is_gone {
+                self.inner.usage.forget(&event.actor.id);
                 self.inner.resources.on_container_removed().await;
             }
         }
@@ -236,7 +242,8 @@ impl Machine for EngineMachine {
         if !engine.devices().are_measured() {
             return Vec::new();
         }
-        match tokio::task::spawn_blocking(move || engine.device_usage_by_label(TASK)).await {
+        let containers = tokio::task::spawn_blocking(move || engine.device_usage_by_container()).await;
+        match containers.map(|containers| self.inner.usage.report(containers)) {
             Ok(uses) if !uses.is_empty() => {
                 serde_json::to_vec(&uses).expect("serializing numbers and strings cannot fail")
             }

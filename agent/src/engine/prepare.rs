@@ -49,7 +49,7 @@ impl EngineMachine {
         if let Some(id) = self.present(task).await? {
             self.inner.handover.forget(task);
             self.restore_secrets_of(&id, task)?;
-            return Ok(self.watch(id));
+            return Ok(self.watch(id, task));
         }
         let id = self.fetch(order).await?;
         self.fetch_mounted_images(task).await?;
@@ -102,7 +102,7 @@ impl EngineMachine {
                     self.note_release(task, &container.image_id, false);
                     container.image_id.parse().iter().for_each(|id| self.inner.engine.images().touch_cached(id));
                 }
-                Ok(self.watch(created.id.to_string()))
+                Ok(self.watch(created.id.to_string(), task))
             }
             Err(error) => {
                 let lacks_devices = matches!(error, EngineError::Device(_));
