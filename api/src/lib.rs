@@ -43,7 +43,7 @@ pub use docker::images::users as used_by;
 pub use docker::services::list::status as service_status;
 pub use hoist::backups::{back_up, end_interrupted_backup};
 pub use hoist::dashboard::DashboardControl;
-pub use hoist::data::measure_data;
+pub use hoist::data::{find_missing_data, measure_data};
 pub use hoist::deleted_volumes::sweep_deleted_volumes;
 pub use hoist::distribution::{fetch_on, with_address};
 pub use hoist::input_meter::InputMeters;

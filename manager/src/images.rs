@@ -1,11 +1,11 @@
-//! Ensures that images, external networks and external volumes exist on the machine before containers are created or
+//! Ensures that images, external networks, external volumes and claimed data exist before containers are created or
 //! replaced.
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
-    spec::{ContainerSpec, ProjectEvent, PullPolicy, ResourceKind, TaskImage},
+    spec::{ContainerSpec, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
@@ -67,6 +67,16 @@ pub trait ImageSource: Send + Sync + 'static {
     fn check_settings(&self, container: &ContainerSpec) -> Result<(), String> {
         let _ = container;
         Ok(())
+    }
+
+    /// Asks a node whether these containers would find their data. Returns what is missing, for users.
+    fn find_missing_data<'a>(
+        &'a self,
+        node: &'a NodeId,
+        containers: Vec<PlannedMounts>,
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>> {
+        let _ = (node, containers);
+        Box::pin(std::future::ready(None))
     }
 
     /// Returns how long ago an image on this machine was last given a name.

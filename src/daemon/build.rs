@@ -102,10 +102,11 @@ pub async fn build(
         tracing::warn!(%error, "cannot install the job step helper: jobs with scripts will fail");
     }
     let member = Arc::new(OnceLock::new());
+    let api = Arc::new(OnceLock::new());
     let supervisor = Supervisor::start(hoist_cluster::NodeDependencies {
         engine: engine.clone(),
         proxy: proxy.clone(),
-        images: Arc::new(LocalImages { engine: engine.clone(), member: member.clone() }),
+        images: Arc::new(LocalImages { engine: engine.clone(), member: member.clone(), api: api.clone() }),
         clock: clock.clone(),
         data_root: roots.data.clone(),
         run_root: roots.run.clone(),
@@ -134,6 +135,7 @@ pub async fn build(
         stop,
         dashboard: OnceLock::new(),
     });
+    api.get_or_init(|| state.clone());
     Ok(DaemonComponents { state, supervisor })
 }
 

@@ -15,11 +15,11 @@ use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label::PROJECT,
-    spec::{ContainerSpec, ProjectEvent, ResourceKind, TaskImage},
+    spec::{ContainerSpec, PlannedMounts, ProjectEvent, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
-use hoist_api::{auth, error::ApiError, stream::progress::ProgressQueue, used_by};
+use hoist_api::{ApiState, auth, error::ApiError, stream::progress::ProgressQueue, used_by};
 use hoist_cluster::Member;
 
 /// Pulls images for the control plane, and removes them for `down --rmi`.
@@ -27,6 +27,8 @@ pub struct LocalImages {
     pub engine: Engine,
     /// Set once the daemon has joined its cluster.
     pub member: Arc<OnceLock<Member>>,
+    /// Set before the daemon takes requests.
+    pub api: Arc<OnceLock<ApiState>>,
 }
 
 impl LocalImages {
@@ -154,6 +156,14 @@ impl ImageSource for LocalImages {
         container.hostname.take_if(|name| is_template(name));
         container.mounts.retain(|mount| !mount.source.iter().chain([&mount.target]).any(is_template));
         self.engine.check_settings(container).map_err(|error| error.message())
+    }
+
+    fn find_missing_data<'a>(
+        &'a self,
+        node: &'a NodeId,
+        containers: Vec<PlannedMounts>,
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>> {
+        Box::pin(async move { hoist_api::find_missing_data(self.api.get()?, node, containers).await })
     }
 
     fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {

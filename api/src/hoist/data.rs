@@ -13,7 +13,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         Claim, ClaimHolders, DataFinding, DataKind, DataState, DataSummary, DeletionCause, ForgetRequest, Node,
-        NodeData, NodeState, VolumeStep, VolumeStepError,
+        NodeData, NodeState, PlannedMounts, VolumeStep, VolumeStepError,
     },
 };
 use hoist_toolbox::{blocking, chain};
@@ -84,6 +84,26 @@ pub async fn measure_data(state: &ApiState, all: &mut [DataSummary]) {
             None => {}
         }
     }
+}
+
+/// Returns why a node would refuse to start one of these containers. One that cannot be asked still checks at the start.
+#[hoist_toolbox::boxed]
+pub async fn find_missing_data(state: &ApiState, node: &NodeId, containers: Vec<PlannedMounts>) -> Option<String> {
+    let node = state.member.control()?.node(node.as_str()).ok()?;
+    ask_node(state, &node, VolumeStep::FindMissingData { containers }).await.unwrap_or_else(|error| {
+        tracing::info!(error = chain(&error), "cannot check the data of services before they are replaced");
+        None
+    })
+}
+
+/// Takes [`VolumeStep::FindMissingData`] on this node.
+pub(super) async fn find_missing_here(state: &ApiState, containers: Vec<PlannedMounts>) -> Option<String> {
+    for planned in containers {
+        if let Err(error) = state.engine.check_planned_mounts(planned).await {
+            return Some(chain(&error));
+        }
+    }
+    None
 }
 
 /// `GET /hoist/v1/nodes/{id}/data`

@@ -138,6 +138,7 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
         VolumeStep::MeasureData { sources } => {
             with_volumes(&state, move |store| Ok(store.measure_claimed(&sources))).await.map(value)?
         }
+        VolumeStep::FindMissingData { containers } => value(data::find_missing_here(&state, containers).await),
         VolumeStep::ForgetData { source, even_if_present } => {
             value(data::forget_here(&state, source, even_if_present).await)
         }

@@ -25,6 +25,9 @@ impl ControlApi {
         id: &str,
         digest: &str,
     ) -> Result<(), ControlError> {
+        // The mounts stay as they are, and all containers are replaced.
+        self.check_data_of_successors(&[Service { spec_hash: digest.to_owned(), ..before.clone() }]).await?;
+
         let image = TaskImage { id: id.to_owned(), node: self.inner.node.clone() };
         let update = self.inner.store.update(|tx| {
             let there = tx.services().get(&before.id).filter(|there| there.spec == before.spec).cloned();

@@ -27,6 +27,7 @@ mod notifications;
 mod operations;
 pub(crate) mod plan;
 mod query;
+mod replacement_check;
 mod routes;
 mod services;
 mod sessions;

@@ -18,6 +18,7 @@ use hoist_store::{RecordKind, StoreError, Tables, Tx};
 
 use super::{ControlApi, ControlError, devices, limits};
 use crate::{
+    claims,
     hash::spec_hash,
     networks::mesh,
     placement::{self, AffinityResolver, rebalance},
@@ -133,31 +134,32 @@ impl ControlApi {
         auth: RegistryAuthFrom,
     ) -> Result<(), ControlError> {
         let image = if change == ServiceChange::Back { self.find_previous_images(id).await? } else { None };
-        self.inner
-            .store
-            .update(|tx| {
-                let there = tx
-                    .services()
-                    .get(id)
-                    .filter(|service| is_visible_to_clients(service))
-                    .cloned()
-                    .ok_or_else(|| ControlError::NoSuchService(id.to_string()))?;
-                if there.meta.version != version {
-                    return Err(ControlError::OutOfSequence { name: there.spec.name.clone() });
+        let plan = |tx: &Tx<'_>| {
+            let there = tx.services().get(id).filter(|service| is_visible_to_clients(service));
+            let there = there.ok_or_else(|| ControlError::NoSuchService(id.to_string()))?;
+            if there.meta.version != version {
+                return Err(ControlError::OutOfSequence { name: there.spec.name.clone() });
+            }
+
+            let changed = match &change {
+                ServiceChange::To(spec) => {
+                    check::check_change(&there.spec, spec)?;
+                    limits::check_tasks(tx, std::iter::once(&**spec))?;
+                    changed(tx, there, (**spec).clone(), auth)?
                 }
-                let changed = match change {
-                    ServiceChange::To(spec) => {
-                        check::check_change(&there.spec, &spec)?;
-                        limits::check_tasks(tx, std::iter::once(&*spec))?;
-                        changed(tx, &there, *spec, auth)?
-                    }
-                    ServiceChange::Back => rollback::rolled_back(tx, &there, image)?,
-                };
-                mesh::check(tx, id, &changed.spec).map_err(ControlError::Refused)?;
-                placement::check_change(tx, &changed).map_err(ControlError::Precondition)?;
-                put(tx, changed)
-            })
-            .await
+                ServiceChange::Back => rollback::rolled_back(tx, there, image.clone())?,
+            };
+            mesh::check(tx, id, &changed.spec).map_err(ControlError::Refused)?;
+            placement::check_change(tx, &changed).map_err(ControlError::Precondition)?;
+            Ok(changed)
+        };
+
+        let store = &self.inner.store;
+        if store.view(|tables| tables.tasks_of(id).any(|task| claims::of_task(tables, task).is_some())) {
+            let preview = store.update(|tx| plan(tx)).await?;
+            self.check_data_of_successors(&[preview]).await?;
+        }
+        store.update(|tx| put(tx, plan(tx)?)).await
     }
 
     /// Explains for each node whether it can take a task, and why the task prefers one node. `id` may also be

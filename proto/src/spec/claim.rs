@@ -137,6 +137,14 @@ pub struct SharedPath {
     pub must_exist: bool,
 }
 
+/// What the next container of a slot is going to mount.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PlannedMounts {
+    /// Its owner, as a claim without data.
+    pub claimant: Claim,
+    pub mounts: Vec<Mount>,
+}
+
 /// A running container of a service that can write where another one does.
 #[derive(Debug, Clone)]
 pub struct OtherWriter {

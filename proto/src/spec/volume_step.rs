@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackupPolicy, BackupTarget, Claim};
+use super::{BackupPolicy, BackupTarget, Claim, PlannedMounts};
 use crate::id::ServiceId;
 
 /// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move or of a [`super::DataCheckpoint`].
@@ -75,6 +75,10 @@ pub enum VolumeStep {
     /// Returns a [`super::DataFinding`] for each of these sources that is claimed.
     MeasureData {
         sources: Vec<String>,
+    },
+    /// Makes the check of a start in advance. Returns why one of these containers would be refused, if any.
+    FindMissingData {
+        containers: Vec<PlannedMounts>,
     },
     /// Ends the claims on a source if it is missing, or in any case. Returns whether there were any.
     ForgetData {

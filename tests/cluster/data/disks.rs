@@ -56,9 +56,44 @@ fn a_rollback_does_not_create_a_renamed_directory_again() {
     assert!(!shop.up(&database_in("./new")).stderr.contains("starts without its data"));
     assert_eq!(shop.rows(), rows);
 
+    let container = shop.m1("compose ps -q").ok();
+    assert!(shop.m1("compose rollback").fails(1).contains("is missing"));
+    assert_eq!(shop.m1("compose ps -q").ok(), container);
+
+    shop.m1("compose stop").ok();
     assert!(shop.m1("compose rollback").fails(1).contains("is missing"));
     assert!(!shop.path().join("old").exists());
     shop.m1("up -d").ok();
+    assert_eq!(shop.rows(), rows);
+}
+
+#[test]
+fn no_change_stops_a_container_whose_successor_would_miss_its_data() {
+    let outside = tempfile::tempdir().unwrap();
+    let data = new_directory(outside.path(), "db");
+    let shop = ShopLab::new(1, 1);
+    let file = DATABASE_YAML.replace("data:/data", &format!("{}:/data", data.display()));
+    shop.up(&file).ok();
+    let rows = shop.rows();
+    shop.up(&file.replace("1000", "2000")).ok();
+    let container = shop.at("w1", "ps -q").ok();
+
+    let away = data.with_file_name("away");
+    fs::rename(&data, &away).unwrap();
+    for change in [
+        "up -d --force-recreate",
+        "compose rollback",
+        "service update -d --force shop_db",
+        "service rollback -d shop_db",
+    ] {
+        let error = shop.m1(change).fails(1);
+        assert!(error.contains("nothing was changed, because on node w1") && error.contains("is missing"), "{error}");
+        assert_eq!(shop.at("w1", "ps -q").ok(), container, "{change}");
+    }
+    shop.m1("up -d").ok();
+
+    fs::rename(&away, &data).unwrap();
+    shop.m1("compose rollback").ok();
     assert_eq!(shop.rows(), rows);
 }
 

@@ -1,6 +1,6 @@
 //! The engine's calls that concern the data of services.
 
-use hoist_proto::spec::{Claim, ClaimHolders, ClaimOwner, DeletionCause, OtherWriter};
+use hoist_proto::spec::{Claim, ClaimHolders, ClaimOwner, DeletionCause, OtherWriter, PlannedMounts};
 use hoist_toolbox::blocking;
 
 use super::Engine;
@@ -22,6 +22,15 @@ impl Engine {
     pub async fn intended_claim(&self, name: &str) -> Option<Claim> {
         let record = self.inner.registry.find(name).ok()?.record();
         self.inner.intended_claim(&record).await
+    }
+
+    /// Checks that a container that is yet to be created would find what has been written.
+    ///
+    /// # Errors
+    /// The error with which its start would be refused.
+    #[hoist_toolbox::boxed]
+    pub async fn check_planned_mounts(&self, planned: PlannedMounts) -> Result<()> {
+        self.inner.check_claimed_data(Some(planned.claimant), planned.mounts).await
     }
 
     /// Returns the containers of services that can write to one of this container's sources.

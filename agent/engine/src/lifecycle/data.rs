@@ -39,7 +39,10 @@ impl EngineInner {
         if claimant.is_some() {
             self.check_unlisted_writers(&self.written_paths(&mounts))?;
         }
+        self.check_claimed_data(claimant, mounts).await
+    }
 
+    pub(crate) async fn check_claimed_data(&self, claimant: Option<Claim>, mounts: Vec<Mount>) -> Result<()> {
         let volumes = self.options.volumes.clone();
         let containers = self.registry.all();
         let has_container = move |service: &ServiceId| {

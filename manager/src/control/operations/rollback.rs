@@ -52,6 +52,9 @@ impl ControlApi {
         }
         let preview = self.inner.store.view(|tables| plan_rollback(tables, project, &services));
         let preview = preview.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
+        let checked = self.check_data_of_successors(&preview.writes.services).await;
+        checked.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
+
         self.remove_displaced(&preview, events).await?;
         let mut watcher = self.watcher(events);
         let written = self.inner.store.update(|tx| {

@@ -6,7 +6,7 @@ use hoist_proto::{
     id::ServiceId,
     spec::{Mount, Plan, ProjectEvent, Service, Task, TaskImage, TaskState, UpOptions, UpRequest},
 };
-use hoist_store::{StoreError, Tx};
+use hoist_store::{RecordIndex, StoreError, Tx};
 use tokio::sync::mpsc;
 
 use super::lifecycle::chosen;
@@ -47,6 +47,10 @@ impl ControlApi {
     ) -> Result<(), OperationFailure> {
         let mut prepared = self.prepare(name, request).await?;
         self.fetch(&mut prepared, events).await?;
+        if self.inner.store.view(|tables| tables.claims().by(RecordIndex::Project, name).next().is_some()) {
+            self.check_data_of_successors(&self.preview(&prepared)?.writes.services).await?;
+        }
+
         if prepared.options.remove_orphans {
             self.remove_displaced(&self.preview(&prepared)?, events).await?;
         }
