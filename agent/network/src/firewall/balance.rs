@@ -16,6 +16,7 @@ use std::net::IpAddr;
 use super::elements::SetElement;
 use super::expression::{MetaKey, PayloadBase, R0, VERDICT_REGISTER};
 use super::objects::{self, NftSet, SET_FLAG_MAP};
+use super::spread::SpreadingChain;
 use super::table::kind;
 use super::wire::{self, INET, NftTransaction};
 use crate::netlink::{NetlinkError, NetlinkSocket};
@@ -171,27 +172,18 @@ fn put_fixed(t: &mut NftTransaction) {
 /// Adds everything for one address, and replaces what was there before.
 fn put(t: &mut NftTransaction, one: &VipBackends) {
     let (address, v6) = (one.address, one.address.is_ipv6());
-    let (chain, map) = (chain(address), members(address));
-    objects::put_chain(t, SERVICES_TABLE, &chain, None);
-    objects::empty_chain(t, SERVICES_TABLE, &chain);
-    // Deleting a missing object fails, so it is created first.
-    let data = Some(if v6 { (kind::IPV6, 16) } else { (kind::IPV4, 4) });
-    let members = NftSet { name: &map, flags: SET_FLAG_MAP, key: (kind::INTEGER, 4), data };
-    objects::put_set(t, SERVICES_TABLE, &members, 1, false);
-    objects::delete_set(t, SERVICES_TABLE, &map);
-    if !one.backends.is_empty() {
-        objects::put_set(t, SERVICES_TABLE, &members, 1, false);
-        let all: Vec<SetElement> = (0_u32..)
-            .zip(&one.backends)
-            .map(|(number, backend)| SetElement::to_value(number.to_ne_bytes().into(), octets(*backend)))
-            .collect();
-        objects::change_elements(t, SERVICES_TABLE, &map, &all, true);
-        let count = u32::try_from(one.backends.len()).unwrap_or(u32::MAX);
-        let family = if v6 { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 } as u8;
-        objects::put_rule(t, SERVICES_TABLE, &chain, |r| {
-            r.random_below(count, R0).map(R0, &map, R0).dnat_to_address(family, R0);
-        });
-    }
+    let family = if v6 { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 } as u8;
+    let backends: Vec<Vec<u8>> = one.backends.iter().copied().map(octets).collect();
+
+    let spreading = SpreadingChain {
+        table: SERVICES_TABLE,
+        chain: &chain(address),
+        map: &members(address),
+        map_id: 1,
+        backend_type: if v6 { (kind::IPV6, 16) } else { (kind::IPV4, 4) },
+    };
+    spreading.put(t, &backends, |r| r.dnat_to_address(family, R0));
+
     objects::change_elements(t, SERVICES_TABLE, lead(v6), &[leading(address)], true);
     objects::change_elements(t, SERVICES_TABLE, alone(v6), &[plain(address)], true);
     if !one.backends.is_empty() {

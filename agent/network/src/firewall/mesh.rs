@@ -22,6 +22,7 @@ use super::names::{
     PUBLISHED_CHAIN,
 };
 use super::objects::{self, NftSet, SET_FLAG_MAP};
+use super::spread::SpreadingChain;
 use super::table::{Firewall, kind};
 use super::wire::{INET, NftTransaction};
 use crate::mac::MacAddress;
@@ -77,8 +78,8 @@ impl MeshForward {
         SetElement::to_chain(self.key(), self.chain(family))
     }
 
-    /// Returns the elements that map numbers to tasks.
-    fn tasks(&self, family: &MeshFamily) -> Vec<SetElement> {
+    /// Returns each task's address and port, as they are loaded into registers.
+    fn tasks(&self, family: &MeshFamily) -> Vec<Vec<u8>> {
         let value = |address: &IpAddr| {
             let mut value = match address {
                 IpAddr::V4(v4) => v4.octets().to_vec(),
@@ -88,11 +89,7 @@ impl MeshForward {
             value.extend_from_slice(&[0; 2]);
             value
         };
-        let own = self.backends.iter().filter(|backend| backend.is_ipv6() == family.v6);
-        (0_u32..)
-            .zip(own)
-            .map(|(number, backend)| SetElement::to_value(number.to_ne_bytes().into(), value(backend)))
-            .collect()
+        self.backends.iter().filter(|backend| backend.is_ipv6() == family.v6).map(value).collect()
     }
 }
 
@@ -222,28 +219,24 @@ impl Firewall {
     }
 
     fn put_mesh_family(&self, t: &mut NftTransaction, forward: &MeshForward, family: &MeshFamily, number: u32) {
-        let (table, chain) = (&self.table, forward.chain(family));
-        let (name, tasks) = (format!("{chain}-tasks"), forward.tasks(family));
+        let chain = forward.chain(family);
+        let tasks = forward.tasks(family);
         let (address, length) = family.address;
-        let data = Some((kind::join(&[address, kind::PORT]), length + 4));
-        let members = NftSet { name: &name, flags: SET_FLAG_MAP, key: (kind::INTEGER, 4), data };
-        self.chain(t, &chain, None);
-        objects::empty_chain(t, table, &chain);
-        // Deleting a missing object fails, so it is created first.
-        objects::put_set(t, table, &members, number, false);
-        objects::delete_set(t, table, &name);
+
+        let spreading = SpreadingChain {
+            table: &self.table,
+            chain: &chain,
+            map: &format!("{chain}-tasks"),
+            map_id: number,
+            backend_type: (kind::join(&[address, kind::PORT]), length + 4),
+        };
+        spreading.put(t, &tasks, |r| r.redirect(family.number as u8, R0, R0 + length / 4));
+
         self.elements(t, family.ports, &[forward.leading(family)], true);
         if tasks.is_empty() {
             self.elements(t, family.ports, &[forward.leading(family)], false);
-            objects::delete_chain(t, table, &chain);
-            return;
+            objects::delete_chain(t, &self.table, &chain);
         }
-        objects::put_set(t, table, &members, number, false);
-        self.elements(t, &name, &tasks, true);
-        let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
-        self.rule(t, &chain, |r| {
-            r.random_below(count, R0).map(R0, &name, R0).redirect(family.number as u8, R0, R0 + length / 4);
-        });
     }
 }
 

@@ -33,6 +33,7 @@ mod names;
 mod objects;
 mod resolver;
 mod silence;
+mod spread;
 mod table;
 mod wire;
 

@@ -1,6 +1,12 @@
 //! The routing mesh: a port of every machine leads to tasks on any machine, and tasks see their client's address.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use hoist_network::{
     AttachRequest, ConnectRequest, IpamPool, MeshPort, NetworkSpec, Overlay, OverlayPeer, Protocol, VirtualService,
@@ -335,5 +341,54 @@ fn ipv4_only_mesh_accepts_ipv6_connections() {
         networks.change_peers("ingress", vec![task("near", None, "10.255.0.10")], Vec::new()).await.unwrap();
         assert_eq!(client.ask("[2001:db8:9::1]:8080").unwrap(), LOCAL_MESH_ADDRESS, "in the machine's name");
         assert_eq!(support::ask("[::1]:8080").unwrap(), LOCAL_MESH_ADDRESS);
+    });
+}
+
+/// Connects again and again until `is_over`; returns the number of calls, and the errors.
+fn keep_calling(address: &str, is_over: &AtomicBool) -> (usize, Vec<String>) {
+    let calls = (0..1_000_000).take_while(|_| !is_over.load(Ordering::Relaxed));
+    let answers: Vec<_> = calls.map(|_| support::ask(address)).collect();
+    (answers.len(), answers.into_iter().filter_map(Result::err).collect())
+}
+
+#[test]
+fn no_connection_fails_at_the_moment_when_the_tasks_change() {
+    machine(async |machine| {
+        let client = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
+        let networks = machine.networks().await;
+        networks.create_overlay(spec(LOCAL_MESH_ADDRESS), overlay(LOCAL_NODE_IP)).await.unwrap();
+        let container = async |name, address| {
+            TestNamespace::new(&networks.attach(name, on_mesh(address, -1)).await.unwrap().sandbox.path)
+        };
+        container("c-one", "10.255.0.10").await.serve_text("0.0.0.0:80", "one");
+        container("c-two", "10.255.0.11").await.serve_text("0.0.0.0:80", "two");
+        let neighbour = container("c-caller", "10.255.0.12").await;
+
+        let mut service = web();
+        service.addresses.push("10.255.0.200".parse().unwrap());
+        service.ports.retain(|port| port.protocol == Protocol::Tcp);
+        networks.change_services("ingress", vec![service], Vec::new()).await.unwrap();
+        networks.change_peers("ingress", vec![task("one", None, "10.255.0.10")], Vec::new()).await.unwrap();
+
+        let mut failures = Vec::new();
+        for (caller, address) in
+            [(client.clone(), format!("{LOCAL_NODE_IP}:8080")), (neighbour, "10.255.0.200:80".into())]
+        {
+            let is_over = Arc::new(AtomicBool::new(false));
+            let calling = std::thread::spawn({
+                let is_over = is_over.clone();
+                move || caller.run(|| keep_calling(&address, &is_over))
+            });
+            for round in 0..1000 {
+                let second = OverlayPeer { serving: round % 2 == 0, ..task("two", None, "10.255.0.11") };
+                networks.change_peers("ingress", vec![second], Vec::new()).await.unwrap();
+            }
+
+            is_over.store(true, Ordering::Relaxed);
+            let (calls, errors) = calling.join().unwrap();
+            assert!(calls > 0);
+            failures.extend(errors);
+        }
+        assert!(failures.is_empty(), "{failures:?}");
     });
 }
