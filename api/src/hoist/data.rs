@@ -183,17 +183,26 @@ pub(super) async fn forget_here(state: &ApiState, source: String, even_if_presen
     !ended.await.is_empty()
 }
 
+/// What `down` or `compose rm` was asked to remove.
+pub(super) struct ServiceRemoval {
+    pub(super) project: String,
+    /// Their names in the project's file; empty means all.
+    pub(super) services: Vec<String>,
+    pub(super) deletes: bool,
+}
+
 /// Gives up the anonymous volumes of a project's removed services, whose next containers get new ones, as with Compose.
-pub(super) async fn release_anonymous_volumes(state: &ApiState, project: &str, deletes: bool) {
+pub(super) async fn release_anonymous_volumes(state: &ApiState, removal: &ServiceRemoval) {
+    let ServiceRemoval { project, services, deletes } = removal;
     let Ok(control) = state.control() else { return };
-    let mut abandoned = control.abandoned_anonymous_volumes(project);
+    let mut abandoned = control.abandoned_anonymous_volumes(project, services);
     if abandoned.is_empty() {
         return;
     }
 
     let nodes = reachable_nodes(state).unwrap_or_default();
     let requests = nodes.iter().filter_map(|node| {
-        let step = VolumeStep::ReleaseAnonymous { services: abandoned.remove(&node.id)?, deletes };
+        let step = VolumeStep::ReleaseAnonymous { services: abandoned.remove(&node.id)?, deletes: *deletes };
         Some(ask_node::<()>(state, node, step))
     });
     for error in join_all(requests.collect::<Vec<_>>()).await.into_iter().filter_map(Result::err) {

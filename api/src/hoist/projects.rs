@@ -21,7 +21,10 @@ use hoist_proto::spec::{
 };
 use hoist_store::{ProposeError, StoreError};
 
-use super::{data, deleted_paths};
+use super::{
+    data::{self, ServiceRemoval},
+    deleted_paths,
+};
 use crate::{
     ApiState,
     body::{JsonBody, NullPreservingBody, OptionalBody},
@@ -129,14 +132,13 @@ pub async fn publish_ports(With(state): With<ApiState>, Path(name): Path<String>
 /// if the client disconnects, unless it deletes volumes and has said that it is `interruptible`.
 fn follow_removal(
     state: &ApiState,
-    project: String,
-    deletes: bool,
+    removal: ServiceRemoval,
     params: &QueryParams,
     mut events: EventStream,
 ) -> Response {
     let (sender, receiver) = tokio::sync::mpsc::channel(1);
     let releasing = state.clone();
-    let is_interruptible = deletes && params.flag("interruptible");
+    let is_interruptible = removal.deletes && params.flag("interruptible");
 
     let forward = async move {
         loop {
@@ -144,7 +146,7 @@ fn follow_removal(
                 biased;
                 // Dropping the events withdraws the order to delete.
                 () = sender.closed(), if is_interruptible => {
-                    tracing::info!(project, "the client has disconnected; no more volumes are deleted");
+                    tracing::info!(project = removal.project, "the client has disconnected; no more volumes are deleted");
                     None
                 }
                 event = events.next() => event,
@@ -152,7 +154,7 @@ fn follow_removal(
             let Some(event) = event else { break };
 
             if matches!(event, ProjectEvent::Done | ProjectEvent::Error { .. }) {
-                data::release_anonymous_volumes(&releasing, &project, deletes).await;
+                data::release_anonymous_volumes(&releasing, &removal).await;
             }
             let _ = sender.send(event).await;
         }
@@ -218,9 +220,10 @@ pub async fn down(
     params: QueryParams,
     OptionalBody(options): OptionalBody<DownOptions>,
 ) -> Result<Response, ApiError> {
-    let deletes = options.volumes;
+    let removal =
+        ServiceRemoval { project: name.clone(), services: options.services.clone(), deletes: options.volumes };
     let events = state.control()?.down(&name, options);
-    Ok(follow_removal(&state, name, deletes, &params, events))
+    Ok(follow_removal(&state, removal, &params, events))
 }
 
 /// `POST /hoist/v1/projects/{name}/stop`.
@@ -258,9 +261,10 @@ pub async fn rm(
     params: QueryParams,
     OptionalBody(options): OptionalBody<RmOptions>,
 ) -> Result<Response, ApiError> {
-    let deletes = options.volumes;
+    let removal =
+        ServiceRemoval { project: name.clone(), services: options.services.clone(), deletes: options.volumes };
     let events = state.control()?.rm(&name, options);
-    Ok(follow_removal(&state, name, deletes, &params, events))
+    Ok(follow_removal(&state, removal, &params, events))
 }
 
 /// Sends events as JSON lines. If the client disconnects, the operation continues.

@@ -51,6 +51,18 @@ pub(crate) fn on_source<'a>(tables: &'a Tables, source: &str) -> Vec<&'a Arc<Clu
     tables.claims().by(RecordIndex::Source, source).filter(|record| is_current(record)).collect()
 }
 
+/// Returns the claims of a project's services that no longer exist: those with these names in its file, or all.
+pub(crate) fn abandoned<'a>(tables: &'a Tables, project: &str, services: &[String]) -> Vec<&'a Arc<ClusterClaim>> {
+    let names: Vec<String> = services.iter().map(|key| hoist_convert::service_name(project, key)).collect();
+    let is_abandoned =
+        |name: &String| tables.services().named(name).is_none() && (names.is_empty() || names.contains(name));
+    tables
+        .claims()
+        .by(RecordIndex::Project, project)
+        .filter(|record| is_abandoned(&record.claim.owner.service_name))
+        .collect()
+}
+
 fn is_current(record: &ClusterClaim) -> bool {
     record.standing != ClaimStanding::LeftBehind
 }

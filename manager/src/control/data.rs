@@ -85,12 +85,11 @@ impl ControlApi {
     }
 
     /// Returns the removed services of a project that still claim anonymous volumes, by node.
-    pub fn abandoned_anonymous_volumes(&self, project: &str) -> BTreeMap<NodeId, Vec<ServiceId>> {
+    pub fn abandoned_anonymous_volumes(&self, project: &str, services: &[String]) -> BTreeMap<NodeId, Vec<ServiceId>> {
         self.inner.store.view(|tables| {
             let mut abandoned: BTreeMap<NodeId, Vec<ServiceId>> = BTreeMap::new();
-            for record in tables.claims().by(RecordIndex::Project, project) {
-                let has_anonymous = record.claim.all_data().any(|data| data.kind == DataKind::AnonymousVolume);
-                if has_anonymous && tables.services().named(&record.claim.owner.service_name).is_none() {
+            for record in claims::abandoned(tables, project, services) {
+                if record.claim.all_data().any(|data| data.kind == DataKind::AnonymousVolume) {
                     abandoned.entry(record.node.clone()).or_default().push(record.claim.service.clone());
                 }
             }

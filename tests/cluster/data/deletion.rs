@@ -40,21 +40,27 @@ fn up(shop: &ShopLab, file: &str) -> Rows {
     Rows { named: read("named"), anonymous: read("anonymous") }
 }
 
+fn spawn_compose(shop: &ShopLab, manager: &str, words: &[&str]) -> Child {
+    let mut command = shop.command(HOIST);
+    command.args(["-c", &format!("lab-{manager}"), "compose"]).args(words).env("COMPOSE_PROJECT_NAME", "shop");
+    command.stderr(Stdio::null()).spawn().unwrap()
+}
+
+fn log_of(shop: &ShopLab, node: &str) -> String {
+    fs::read_to_string(shop.path().join(format!("r/lab/lab/{node}/daemon.log"))).unwrap()
+}
+
 /// Starts a command of `compose`, and returns while the database is stopping.
 fn begin_removal(shop: &ShopLab, manager: &str, words: &[&str]) -> Child {
     shop.at("w1", "exec shop-db-1 touch /slow").ok();
-    let mut command = shop.command(HOIST);
-    command.args(["-c", &format!("lab-{manager}"), "compose", "-p", "shop"]).args(words);
-
-    let child = command.stderr(Stdio::null()).spawn().unwrap();
+    let child = spawn_compose(shop, manager, words);
     shop.wait_for("w1", "logs shop-db-1", "stopping");
     child
 }
 
 /// Returns how often a manager has noticed that a client is gone.
 fn interruptions(shop: &ShopLab) -> usize {
-    let log = |node| fs::read_to_string(shop.path().join(format!("r/lab/lab/{node}/daemon.log"))).unwrap();
-    ["m1", "m2"].map(log).concat().matches("no more volumes are deleted").count()
+    ["m1", "m2"].map(|node| log_of(shop, node)).concat().matches("no more volumes are deleted").count()
 }
 
 fn let_the_database_stop(shop: &ShopLab) {
@@ -154,4 +160,45 @@ fn a_volume_that_its_node_has_kept_stays_with_the_project() {
     assert!(down(&shop).contains("shop_data  Kept"));
     shop.at("w1", "rm user").ok();
     assert!(down(&shop).contains("shop_data  Removed"));
+}
+
+#[test]
+fn a_repeated_command_deletes_what_was_left_with_the_last_leader() {
+    let shop = ShopLab::new(1, 1);
+    let rows = up(&shop, YAML);
+    shop.m1("down").ok();
+
+    shop.signal_daemon("w1", "STOP");
+    let mut command = spawn_compose(&shop, "m1", &["down", "-v"]);
+    let is_ordered = wait_until(|| log_of(&shop, "m1").contains("remove volume shop_data"));
+    shop.lab(&["kill", "m1"]).ok();
+    shop.signal_daemon("w1", "CONT");
+    assert!(!command.wait().unwrap().success() && is_ordered);
+
+    shop.lab(&["start", "m1"]).ok();
+    shop.m1("service create -d --name probe --constraint node.hostname==w1 --init busybox sleep 1000").ok();
+    shop.wait_for("w1", "ps", "probe");
+
+    assert!(down(&shop).contains("shop_data  Removed"));
+    assert_ne!(up(&shop, YAML).named, rows.named);
+}
+
+#[test]
+fn no_command_passes_over_an_anonymous_volume_that_it_cannot_delete() {
+    let shop = ShopLab::new(1, 1);
+    let file = YAML.replace("data:/named", "/named");
+    let rows = up(&shop, &file);
+
+    shop.lab(&["cut", "w1"]).ok();
+    shop.wait_until_down("w1");
+    for command in ["compose rm -fsv", "down -v", "down -v"] {
+        let error = shop.m1(command).fails(1);
+        assert!(error.contains("anonymous volume") && error.contains("node w1, which is down"), "{error}");
+    }
+
+    shop.lab(&["heal"]).ok();
+    wait_for_removal(&shop);
+    assert!(shop.m1("compose rm -fsv 2>&1").ok().contains("to delete it: hoist down -v db"));
+    shop.m1("down -v db").ok();
+    assert_ne!(up(&shop, &file).anonymous, rows.anonymous);
 }

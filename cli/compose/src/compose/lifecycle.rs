@@ -206,6 +206,10 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandRe
     let known = project::resolve_project(context, args).await?;
     known.check_services(context, &rm.services).await?;
     let mut found = known.own_containers(context, &rm.services, ContainerSelection::All).await?;
+    if rm.volumes {
+        kept_volumes::check_anonymous(context, &known, &rm.services, &found).await?;
+    }
+
     let running = found.iter().filter(|container| !rm.stop && container.is_running());
     let running: BTreeSet<String> = running.map(|container| containers::owner(container).to_owned()).collect();
     for service in rm.services.iter().filter(|service| running.contains(*service)) {

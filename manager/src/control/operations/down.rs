@@ -6,8 +6,8 @@ use hoist_convert::pre_start;
 use hoist_proto::{
     id::{ServiceId, VolumeId},
     spec::{
-        ClusterNetwork, DataKind, DownOptions, ImageRemoval, NodeState, ProjectEvent, Service, ServiceLifecycle,
-        TaskSpec,
+        ClaimScope, ClusterClaim, ClusterNetwork, DataKind, DownOptions, ImageRemoval, NodeState, ProjectEvent,
+        Service, ServiceLifecycle, TaskSpec,
     },
 };
 use hoist_store::{RecordIndex, Tx};
@@ -27,8 +27,8 @@ const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct PendingRemovals {
     services: BTreeSet<ServiceId>,
-    /// The services whose anonymous volumes are to be deleted.
-    emptied: Vec<Arc<Service>>,
+    /// Those of them whose anonymous volumes do not count as data.
+    pub(super) untied: BTreeSet<ServiceId>,
     /// The named volumes that are to be deleted, if nothing else needs them.
     pub(super) volumes: Vec<VolumeId>,
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
@@ -59,6 +59,9 @@ impl ControlApi {
             .inner
             .store
             .update(|tx| {
+                if options.volumes && options.services.is_empty() {
+                    down_volumes::restore_claimed_records(tx, name, &options)?;
+                }
                 let going = mark(tx, name, &options)?;
                 if options.volumes {
                     going.services.iter().for_each(|id| order.add(id.as_str()));
@@ -83,10 +86,10 @@ impl ControlApi {
         };
 
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
-        for service in &going.emptied {
-            going
-                .unfinished
-                .extend(self.inner.store.view(|tables| down_volumes::unreachable_anonymous(tables, service)));
+        if options.volumes {
+            let kept =
+                self.inner.store.view(|tables| down_volumes::unreachable_anonymous(tables, name, &options, &going));
+            going.unfinished.extend(kept);
         }
         self.remove_resources(&mut going, order, &mut watcher, events).await?;
 
@@ -115,7 +118,11 @@ impl ControlApi {
         }
 
         watcher.removals.expect_from(store.view(|tables| down_volumes::holders(tables, &marked)));
-        let outcome = self.wait_for_removals(going, watcher).await;
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.wait_for_removals(going, watcher) => outcome,
+            () = events.closed() => Err(OperationFailure("the command was interrupted".into())),
+        };
         drop(order);
 
         for volume in store.view(|tables| down_volumes::survivors(tables, &marked, &watcher.removals)) {
@@ -203,11 +210,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     if names.is_empty() && !options.services.is_empty() {
         return Ok(going);
     }
+    let has_anonymous =
+        |record: &Arc<ClusterClaim>| record.claim.all_data().any(|data| data.kind == DataKind::AnonymousVolume);
+    let has_volumes = !volumes.is_empty() || tx.claims().by(RecordIndex::Project, project).any(has_anonymous);
     let services = match chosen(tx, project, &names, &[]) {
         // Volumes left by an earlier `down` still count as a project.
-        Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
-            Vec::new()
-        }
+        Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && has_volumes) => Vec::new(),
         other => other?,
     };
     let key =
@@ -228,6 +236,9 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     going.services.extend(unfinished);
     for service in &leaving {
         going.services.insert(service.id.clone());
+        if ClaimScope::of_service(&service.spec) != ClaimScope::Everything {
+            going.untied.insert(service.id.clone());
+        }
         going.unfinished.extend(tx.tasks_of(&service.id).filter_map(|task| out_of_reach(tx, task)));
         match options.images {
             Some(ImageRemoval::All) => going.images.push(service.spec.task.container.image.clone()),
@@ -241,9 +252,6 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
             service.spec.stop_timeout = options.timeout;
             service.spec.remove_volumes = options.volumes;
         })?;
-    }
-    if options.volumes {
-        going.emptied = leaving;
     }
     going.images.sort();
     going.images.dedup();

@@ -8,12 +8,41 @@ use std::{
 
 use hoist_proto::{
     id::{NodeId, VolumeId},
-    spec::{ClaimScope, ClusterVolume, DataKind, DownOptions, Mount, NodeState, RecordMeta, Service, TaskSpec},
+    spec::{
+        Claim, ClaimStanding, ClusterVolume, DataKind, DownOptions, Mount, NodeState, RecordMeta, Service, TaskSpec,
+    },
 };
-use hoist_store::{StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::down::{PendingRemovals, other_user};
-use crate::{claims, control::watch::RemovalReports, deletion_orders::DeletionOrder, tasks::unreachable_hint};
+use crate::{
+    claims, control::watch::RemovalReports, deletion_orders::DeletionOrder, placement::volumes::noted,
+    tasks::unreachable_hint,
+};
+
+/// Records the file's volumes again that the project has claimed, and whose deletion has ended with an earlier leader.
+pub(super) fn restore_claimed_records(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<(), StoreError> {
+    for name in options.volume_names.iter().flatten() {
+        let is_own = |claim: &Claim| {
+            let is_local = claim.all_data().any(|data| data.source == *name && !data.is_shared);
+            is_local && claim.project.as_deref() == Some(project)
+        };
+        let claimed = tx.claims().by(RecordIndex::Source, name).filter(|record| is_own(&record.claim));
+        let nodes: BTreeSet<NodeId> = claimed.map(|record| record.node.clone()).collect();
+        let is_unrecorded = tx.volumes().named(name).is_none_or(|there| there.noted);
+        let Some(first) = nodes.first().filter(|_| is_unrecorded) else { continue };
+
+        let volume = ClusterVolume {
+            project: Some(project.to_owned()),
+            external: false,
+            noted: false,
+            nodes: nodes.iter().cloned().collect(),
+            ..noted(name.clone(), None, first)
+        };
+        restore_record(tx, volume)?;
+    }
+    Ok(())
+}
 
 /// Returns those of a project's volumes that the file names, and that none of the `staying` services has.
 pub(super) fn select(volumes: &[Arc<ClusterVolume>], staying: &[Arc<Service>], options: &DownOptions) -> Vec<VolumeId> {
@@ -81,14 +110,22 @@ pub(super) fn mark(
     Ok(marked)
 }
 
-/// Names the anonymous volumes that a removed service would find again, because their node could not delete them.
-pub(super) fn unreachable_anonymous(tables: &Tables, service: &Service) -> Vec<String> {
-    let scope = ClaimScope::of_service(&service.spec);
+/// Names the anonymous volumes that removed services would find again, because their nodes could not delete them.
+pub(super) fn unreachable_anonymous(
+    tables: &Tables,
+    project: &str,
+    options: &DownOptions,
+    going: &PendingRemovals,
+) -> Vec<String> {
     let mut messages = Vec::new();
+    for record in claims::abandoned(tables, project, &options.services) {
+        let matters = record.standing == ClaimStanding::Current && !going.untied.contains(&record.claim.service);
+        if !matters || !is_down(tables, &record.node) {
+            continue;
+        }
 
-    for record in claims::of_service(tables, &service.spec.name).filter(|record| is_down(tables, &record.node)) {
         let place = unreachable_hint(tables, &record.node);
-        let kept = record.claim.data.iter().filter(|data| data.kind == DataKind::AnonymousVolume && scope.covers(data));
+        let kept = record.claim.data.iter().filter(|data| data.kind == DataKind::AnonymousVolume);
         messages.extend(kept.map(|data| format!("{data} is kept, because it is on {place}")));
     }
     messages

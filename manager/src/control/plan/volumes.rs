@@ -93,8 +93,13 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                 planner.planned.writes.volumes.extend((has_settings && kept != *there).then_some(kept));
                 there.id.clone()
             }
-            // The volume was previously declared as external, or used by a service outside of any project.
-            Some(there) if there.noted || there.external => {
+            // The volume was previously declared as external, or used by a service outside of any project; or a `down`
+            // has recorded it from a claim, without its definition.
+            Some(there)
+                if there.noted
+                    || there.external
+                    || there.key.is_none() && there.project.as_ref() == Some(&desired.project) =>
+            {
                 planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");
                 planner.planned.writes.volumes.push(ClusterVolume {
                     spec: wanted.spec.clone(),
@@ -102,6 +107,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     key: Some(wanted.key.clone()),
                     external: false,
                     noted: false,
+                    removing: false,
                     ..(*there).clone()
                 });
                 there.id.clone()

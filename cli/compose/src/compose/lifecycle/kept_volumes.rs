@@ -1,14 +1,16 @@
-//! Keeps `down --volumes` from removing more because a compose file or `.env` was ignored.
+//! Keeps `down --volumes` from removing more because a compose file or `.env` was ignored, and names the volumes that
+//! `rm --volumes` cannot reach.
 
 use std::path::PathBuf;
 
-use hoist_cli_base::{Context, failure::Failure};
+use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use hoist_compose::{LoadOptions, ServiceErrorPolicy, model::Project};
-use hoist_proto::spec::{DownOptions, ProjectSummary};
+use hoist_proto::spec::{DataKind, DataState, DataSummary, DownOptions, ProjectSummary};
 
 use super::own_volume_names;
 use crate::compose::{
     args::ProjectArgs,
+    containers::Container,
     project::{self, IgnoredFile, ResolvedProject},
 };
 
@@ -47,6 +49,44 @@ pub async fn limit_removal(
 
     options.volumes = own.is_some();
     options.volume_names = Some(removed);
+    Ok(())
+}
+
+/// Warns of the anonymous volumes of those `services` of which no container was `found`, because their next `up` gets them
+/// back. Fails if the node of one is down.
+pub async fn check_anonymous(
+    context: &Context,
+    known: &ResolvedProject,
+    services: &[String],
+    found: &[Container],
+) -> Result<(), Failure> {
+    let path = format!("/hoist/v1/projects/{}/data", path_segment(&known.name));
+    let all: Vec<DataSummary> = match context.client.get(path).answer().await {
+        Err(error) if error.status() == Some(404) => return Ok(()),
+        answer => answer?,
+    };
+
+    for one in all.iter().filter(|one| one.data.kind == DataKind::AnonymousVolume) {
+        let service = one.short_service(&known.name).to_owned();
+        let is_selected =
+            if services.is_empty() { !known.inactive().contains(&service) } else { services.contains(&service) };
+        if !is_selected {
+            continue;
+        }
+
+        let volume = format!("{} of service {service:?}", one.data);
+        if one.state == DataState::NodeDown && one.is_kept {
+            return Err(Failure::new(format!(
+                "nothing was removed: {volume} is on node {}, which is down",
+                one.node_name
+            )));
+        }
+        if found.iter().all(|container| container.service() != service) {
+            context
+                .printer
+                .warn(format!("keeping {volume}, as no container was found; to delete it: hoist down -v {service}"));
+        }
+    }
     Ok(())
 }
 
