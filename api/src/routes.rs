@@ -221,6 +221,7 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/projects/{name}/plan", || post(hoist::projects::plan)),
     leader("/hoist/v1/projects/{name}/up", || post(hoist::projects::up)),
     leader("/hoist/v1/projects/{name}/publish-ports", || post(hoist::projects::publish_ports)),
+    here("/hoist/v1/projects/{name}/accept-deleted-paths", || post(hoist::deleted_paths::accept_for_restart)),
     leader("/hoist/v1/projects/{name}/create", || post(hoist::projects::create)),
     leader("/hoist/v1/projects/{name}/revisions", || get(hoist::projects::revisions)),
     leader("/hoist/v1/projects/{name}/rollback", || post(hoist::projects::rollback)),

@@ -2,12 +2,18 @@
 //! Only a user's command on a single machine counts as that, and only for the paths that it is about to mount: one that was
 //! renamed stays claimed, so that a rollback does not create it again.
 
+use std::{collections::BTreeMap, path::PathBuf};
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
 use futures_util::{Stream, stream};
 use hoist_proto::spec::{Claim, Mount, ProjectEvent, UpRequest, WrittenData};
-use hoist_toolbox::blocking;
+use hoist_toolbox::{blocking, mount_table};
 use hoist_volume::{Absence, VolumeStore};
 
-use crate::ApiState;
+use crate::{ApiState, body::JsonBody};
 
 /// Gives up the deleted paths that an `up` mounts, and returns a notice for each.
 pub(super) async fn accept_for_up(
@@ -30,10 +36,44 @@ pub(super) async fn accept_for_up(
     stream::iter(give_up(state, deleted).await)
 }
 
-/// Gives up the deleted paths of a project's present containers, and returns a notice for each.
+/// Gives up the deleted paths of a project's containers that do not run, and returns a notice for each.
 pub(super) async fn accept_for_start(state: &ApiState, project: &str) -> impl Stream<Item = ProjectEvent> + use<> {
-    let deleted = find_deleted(state, project, |claim| claim.data.clone()).await;
+    let runs =
+        |claim: &Claim| state.member.control().is_some_and(|control| control.is_running(&claim.owner.service_name));
+    let deleted = find_deleted(state, project, |claim| if runs(claim) { Vec::new() } else { claim.data.clone() }).await;
     stream::iter(give_up(state, deleted).await)
+}
+
+/// `POST /hoist/v1/projects/{name}/accept-deleted-paths`: gives up the deleted paths of the containers with these ids, which
+/// are about to be restarted. Returns a notice for each.
+pub async fn accept_for_restart(
+    State(state): State<ApiState>,
+    Path(project): Path<String>,
+    JsonBody(ids): JsonBody<Vec<String>>,
+) -> Json<Vec<ProjectEvent>> {
+    let mut targets = BTreeMap::new();
+    for id in &ids {
+        if let Some(claim) = state.engine.claimant(id) {
+            targets.insert(claim.owner, deleted_mounts(&state, id).await.unwrap_or_default());
+        }
+    }
+    let mounted = |claim: &Claim| {
+        let own = targets.get(&claim.owner).map(Vec::as_slice).unwrap_or_default();
+        claim.data.iter().filter(|data| own.contains(&PathBuf::from(&data.target))).cloned().collect()
+    };
+
+    let deleted = find_deleted(&state, &project, mounted).await;
+    Json(give_up(&state, deleted).await)
+}
+
+/// Returns where a running container has mounts whose sources were deleted. On one that was only renamed, it still has its
+/// data.
+async fn deleted_mounts(state: &ApiState, id: &str) -> Option<Vec<PathBuf>> {
+    let pid = state.engine.inspect(id).await.ok()?.state.pid?;
+    let mounts = blocking(move || mount_table::read(format!("/proc/{pid}/mountinfo").as_ref())).await.ok()?;
+
+    let deleted = mounts.into_iter().filter(|mount| mount.root.to_string_lossy().ends_with("//deleted"));
+    Some(deleted.map(|mount| mount.mount_point).collect())
 }
 
 fn writes_to(volumes: &VolumeStore, mount: &Mount, data: &WrittenData) -> bool {
@@ -48,7 +88,7 @@ fn is_only_machine(state: &ApiState) -> bool {
 }
 
 /// Returns the deleted paths among a `part` of each of the project's claims.
-async fn find_deleted(state: &ApiState, project: &str, part: fn(&Claim) -> Vec<WrittenData>) -> Vec<WrittenData> {
+async fn find_deleted(state: &ApiState, project: &str, part: impl Fn(&Claim) -> Vec<WrittenData>) -> Vec<WrittenData> {
     let volumes = state.engine.volumes().clone();
     let mut paths = Vec::new();
     for claim in volumes.claims().iter().filter(|claim| claim.project.as_deref() == Some(project)) {

@@ -26,7 +26,7 @@ pub mod build;
 pub mod connect;
 pub mod dashboard;
 pub mod data;
-mod deleted_paths;
+pub mod deleted_paths;
 pub mod deleted_volumes;
 pub mod devices;
 pub mod distribution;

@@ -46,6 +46,8 @@ fn the_usual_ways_to_reset_a_database_need_no_new_flag() {
         ("hoist down; hoist volume rm shop_data", "named anonymous"),
         ("hoist down; hoist volume prune -af", "named anonymous"),
         ("hoist down; rm -r data", "anonymous directory"),
+        ("rm -r data; hoist compose restart", "directory"),
+        ("rm -r data; hoist up -d --force-recreate", "directory"),
         ("hoist compose stop; rm data/*", "directory"),
         ("hoist compose stop; rm -r data; hoist compose run --rm db touch /directory/new", "directory"),
         ("hoist compose rm -sfv; hoist volume rm shop_data", "named anonymous"),

@@ -90,7 +90,9 @@ fn no_change_stops_a_container_whose_successor_would_miss_its_data() {
         assert!(error.contains("nothing was changed, because on node w1") && error.contains("is missing"), "{error}");
         assert_eq!(shop.at("w1", "ps -q").ok(), container, "{change}");
     }
+    assert!(shop.m1("compose restart").fails(1).contains("is missing"));
     shop.m1("up -d").ok();
+    assert_eq!(shop.at("w1", "ps -q").ok(), container);
 
     fs::rename(&away, &data).unwrap();
     shop.m1("compose rollback").ok();
@@ -146,4 +148,15 @@ fn a_pool_of_local_disks_keeps_its_service_on_the_node() {
 
     shop.m1(&format!("node update --availability drain {home}")).ok();
     shop.wait_for("m1", TASK_ERRORS, &format!("waiting for node {home}, which has its directory"));
+}
+
+#[test]
+fn a_command_that_starts_nothing_does_not_give_up_a_renamed_directory() {
+    let shop = one_machine();
+    shop.up(&database_in("./data")).ok();
+    let rows = shop.rows();
+
+    shop.shell("m1", "mv data away; hoist up -d; hoist compose start").ok();
+    assert!(shop.m1("restart shop-db-1").fails(1).contains("is missing"));
+    assert_eq!(shop.rows(), rows);
 }

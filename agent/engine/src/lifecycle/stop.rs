@@ -186,6 +186,8 @@ impl EngineInner {
         let _op = self.lock_to_stop(&handle, options.timeout).await?;
         match handle.status() {
             status if status.is_up() => {
+                // What could not start again keeps running.
+                self.check_data(&handle.record()).await?;
                 self.stop_locked(&handle, options).await?;
                 self.publish(&handle, "stop", &[]);
             }

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Mount, Plan, ProjectEvent, Service, Task, TaskImage, TaskState, UpOptions, UpRequest},
+    spec::{
+        Mount, Plan, PlanAction, ProjectEvent, ResourceKind, Service, Task, TaskImage, TaskState, UpOptions, UpRequest,
+    },
 };
 use hoist_store::{RecordIndex, StoreError, Tx};
 use tokio::sync::mpsc;
@@ -25,11 +27,29 @@ impl ControlApi {
         Ok(self.preview(&prepared)?.plan)
     }
 
-    /// Returns the mounts of the services that `up` would start.
+    /// Returns the mounts of the services of which `up` would start a container, or finds one that does not run.
     #[hoist_toolbox::boxed]
     pub async fn planned_mounts(&self, name: &str, request: UpRequest) -> Result<Vec<Mount>, ControlError> {
-        let services = self.prepare(name, request).await?.desired.services;
-        Ok(services.iter().flat_map(|service| &service.spec.task.container.mounts).cloned().collect())
+        let prepared = self.prepare(name, request).await?;
+        let steps = self.preview(&prepared)?.plan.steps;
+        let changes =
+            steps.iter().filter(|step| step.resource == ResourceKind::Container && step.action != PlanAction::Keep);
+        let changed: BTreeSet<&String> = changes.filter_map(|step| step.service.as_ref()).collect();
+
+        let services = prepared.desired.services.iter();
+        let starting =
+            services.filter(|service| changed.contains(&service.key) || !self.is_running(&service.spec.name));
+        Ok(starting.flat_map(|service| &service.spec.task.container.mounts).cloned().collect())
+    }
+
+    /// Returns whether the service with this name has containers that should run, and all of them do.
+    pub fn is_running(&self, name: &str) -> bool {
+        self.inner.store.view(|tables| {
+            let all = tables.services().named(name).into_iter().flat_map(|service| tables.tasks_of(&service.id));
+            let mut wanted = all.filter(|task| task.desired == TaskState::Running).peekable();
+            wanted.peek().is_some()
+                && wanted.all(|task| task.status.state == TaskState::Running && !task.status.is_restarting())
+        })
     }
 
     /// Brings a project up and reports its progress, until all services run, are healthy or have ended as requested, or

@@ -2,7 +2,7 @@
 
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::ProgressBoard};
 use hoist_compose::model::DependencyCondition;
-use hoist_proto::label::DEPENDS_ON;
+use hoist_proto::{label::DEPENDS_ON, spec::ProjectEvent};
 
 use super::{condition::wait_for, print_containers, send_to_each};
 use crate::compose::{
@@ -24,10 +24,27 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
     if args.dry_run {
         return print_containers(context, &found, "restart");
     }
+
+    accept_deleted_paths(context, &known.name, &found).await;
     let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "restart");
     let restarted = restart_in_order(context, &mut board, found, restart).await;
     board.finish();
     restarted.map(|()| Exit::OK)
+}
+
+/// Lets the containers start afresh on directories that a developer has deleted, as `stop` and `start` would.
+async fn accept_deleted_paths(context: &Context, project: &str, containers: &[Container]) {
+    let path = format!("/hoist/v1/projects/{}/accept-deleted-paths", path_segment(project));
+    let ids: Vec<&String> = containers.iter().map(|container| &container.id).collect();
+    let Ok(request) = context.client.post(path).json(&ids) else { return };
+
+    // Older daemons lack this route. If data is missing, the restart says so.
+    let notices: Vec<ProjectEvent> = request.answer().await.unwrap_or_default();
+    for notice in notices {
+        if let ProjectEvent::Warning { message } = notice {
+            context.printer.warn(message);
+        }
+    }
 }
 
 async fn restart_in_order(
