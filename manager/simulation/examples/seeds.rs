@@ -1,6 +1,6 @@
 //! Runs the simulation for many seeds: `cargo run --release -p hoist-simulation --example seeds -- --seeds 1000
 //! [--from N] [--managers N] [--agents N] [--seconds N] [--lost-notes 1] [--moves 1]`; one seed with its log:
-//! `RUST_LOG=info … --seeds 1 --from N`.
+//! `RUST_LOG=info … --seeds 1 --from N`. With `--repeats N`, a seed also fails unless it takes the same course N more times.
 #![allow(clippy::print_stdout)] // it prints its results
 
 use std::{
@@ -14,7 +14,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_simulation::{SimulationCounts, SimulationSetup, run};
+use hoist_simulation::{SimulationCounts, SimulationReport, SimulationSetup, run};
+
+fn run_repeatedly(setup: &SimulationSetup, seed: u64, repeats: u64) -> Result<SimulationReport, String> {
+    let first = run(setup, seed)?;
+    for _ in 0..repeats {
+        if run(setup, seed)? != first {
+            return Err("took another course when it was repeated".into());
+        }
+    }
+    Ok(first)
+}
 
 fn main() -> ExitCode {
     // Failures that are caused on purpose are not worth logging.
@@ -22,6 +32,7 @@ fn main() -> ExitCode {
         tracing_subscriber::fmt::init();
     }
     let (mut setup, mut seeds, mut from) = (SimulationSetup::default(), 100, 1);
+    let mut repeats = 0;
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         let Some(value) = words.next().and_then(|value| value.parse::<u64>().ok()) else {
@@ -30,6 +41,7 @@ fn main() -> ExitCode {
         };
         match word.as_str() {
             "--seeds" => seeds = value,
+            "--repeats" => repeats = value,
             "--from" => from = value,
             "--managers" => setup.managers = usize::try_from(value).unwrap_or(usize::MAX),
             "--agents" => setup.agents = usize::try_from(value).unwrap_or(usize::MAX),
@@ -38,7 +50,7 @@ fn main() -> ExitCode {
             "--seconds" => setup.faults = Duration::from_secs(value),
             _ => {
                 println!(
-                    "unknown option {word}; there are --seeds, --from, --managers, --agents, --lost-notes, --moves and --seconds"
+                    "unknown option {word}; there are --seeds, --from, --repeats, --managers, --agents, --lost-notes, --moves and --seconds"
                 );
                 return ExitCode::from(2);
             }
@@ -54,7 +66,7 @@ fn main() -> ExitCode {
                     if seed >= from + seeds {
                         return;
                     }
-                    let outcome = run(&setup, seed);
+                    let outcome = run_repeatedly(&setup, seed, repeats);
                     let mut sums = sums.lock().unwrap_or_else(PoisonError::into_inner);
                     match outcome {
                         Ok(report) => sums.0.add(report.counts),

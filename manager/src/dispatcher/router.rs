@@ -13,7 +13,7 @@ use hoist_proto::{
 };
 use hoist_store::{AnyRecord, Commit, RecordEvent, RecordKind, Store, Tables, WatchWakeup};
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, oneshot},
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
@@ -76,8 +76,9 @@ struct CommitRouterState {
     meshed: bool,
     /// The last ticket that was issued. Tickets increase monotonically.
     last_ticket: Option<u64>,
-    /// The highest ticket that each node has confirmed.
-    confirmed: BTreeMap<NodeId, watch::Sender<u64>>,
+    /// The tickets that each node has yet to confirm. A `watch` channel would wake their holders in a random order, and the
+    /// simulation must be repeatable.
+    unconfirmed: BTreeMap<NodeId, BTreeMap<u64, oneshot::Sender<()>>>,
 }
 
 #[derive(Debug, Default)]
@@ -272,30 +273,43 @@ impl CommitRouter {
 
     /// Makes the nodes' streams send the current state of `stale`, and returns when all of the nodes have applied it.
     pub(super) async fn request_confirmation(&self, nodes: &BTreeSet<NodeId>, stale: StaleRecords) {
-        let (stale, mut waiting) = (Arc::new(stale), Vec::new());
-        let ticket = {
-            let mut boxes = self.boxes();
-            let ticket = boxes.last_ticket.unwrap_or(0) + 1;
-            boxes.last_ticket = Some(ticket);
-            for node in nodes {
-                waiting.push(boxes.confirmed.entry(node.clone()).or_default().subscribe());
-                boxes.tell(node, |news| {
-                    news.stale.push(stale.clone());
-                    news.ticket = Some(ticket);
-                });
-            }
-            ticket
-        };
-        for mut confirmed in waiting {
+        for confirmation in self.issue_ticket(nodes, &Arc::new(stale)) {
             // The router keeps the senders, so this does not fail.
-            let _ = confirmed.wait_for(|confirmed| *confirmed >= ticket).await;
+            let _ = confirmation.await;
         }
+    }
+
+    fn issue_ticket(&self, nodes: &BTreeSet<NodeId>, stale: &Arc<StaleRecords>) -> Vec<oneshot::Receiver<()>> {
+        let mut boxes = self.boxes();
+        let ticket = boxes.last_ticket.unwrap_or(0) + 1;
+        boxes.last_ticket = Some(ticket);
+
+        let mut confirmations = Vec::new();
+        for node in nodes {
+            let (sender, confirmation) = oneshot::channel();
+            confirmations.push(confirmation);
+
+            // Those who wait for a silent node give up in the order in which they came.
+            let open = boxes.unconfirmed.entry(node.clone()).or_default();
+            while let Some(abandoned) = open.first_entry().filter(|oldest| oldest.get().is_closed()) {
+                abandoned.remove();
+            }
+            open.insert(ticket, sender);
+
+            boxes.tell(node, |news| {
+                news.stale.push(stale.clone());
+                news.ticket = Some(ticket);
+            });
+        }
+        confirmations
     }
 
     /// Records that a node has applied everything up to the message with this ticket.
     pub(super) fn confirm(&self, node: &NodeId, ticket: u64) {
-        if let Some(confirmed) = self.boxes().confirmed.get(node) {
-            confirmed.send_modify(|confirmed| *confirmed = ticket.max(*confirmed));
+        let mut boxes = self.boxes();
+        let Some(open) = boxes.unconfirmed.get_mut(node) else { return };
+        while let Some(confirmed) = open.first_entry().filter(|oldest| *oldest.key() <= ticket) {
+            let _ = confirmed.remove().send(());
         }
     }
 
