@@ -16,7 +16,7 @@ use crate::{
     claims,
     placement::{AffinityResolver, NodeAffinity, checkpoints, data, volumes},
     sweep::SweepTimer,
-    tasks::{PredecessorState, awaits_queue, is_lost, predecessor, unreachable_hint},
+    tasks::{PredecessorState, awaits_queue, dismiss_predecessor, is_lost, predecessor, unreachable_hint},
 };
 
 /// The maximum number of tasks in one transaction: more might not fit into one log entry.
@@ -224,6 +224,7 @@ fn place(
             let shared_paths = data::shared_paths(tx, task, &placed.node);
             let is_on_trial = checkpoints::is_on_trial(tx, task);
 
+            dismiss_predecessor(tx, task)?;
             volumes::record_volume_nodes(tx, task, &placed.node)?;
             claims::record::note_placement(tx, task, &placed.node)?;
             homes.placed(task, &placed.node);

@@ -1,9 +1,12 @@
 //! Creates the next task of a slot.
 
+use std::sync::Arc;
+
 use hoist_proto::{
     clock::is_within,
     spec::{RestartPolicy, Service, Task, TaskState},
 };
+use hoist_store::Tables;
 
 use super::{ReconcileStep, decide::ReconcileContext, slot::ServiceSlot, update::is_paused};
 use crate::{
@@ -26,16 +29,23 @@ pub(super) fn create(context: &mut ReconcileContext<'_>, service: &Service, slot
 fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> Task {
     let tables = context.tables;
     let mut task = new_task(service, slot.number, slot.node.clone(), (context.new_id)());
-    let newest_first = || slot.tasks.iter().rev();
-    let in_the_way = newest_first()
-        .find(|other| may_be_running(tables, other) && (is_lost(tables, other) || is_exclusive(tables, other)));
-    task.replaces = in_the_way.map(|other| other.id.clone());
+    task.replaces = in_the_way(tables, slot).map(|other| other.id.clone());
+
     // While an update is paused, a slot keeps the release that it has.
-    let last = newest_first().find(|other| other.desired <= TaskState::Running).or(slot.tasks.last());
+    let last = slot.tasks.iter().rfind(|other| other.desired <= TaskState::Running).or(slot.tasks.last());
     if let Some(last) = last.filter(|last| is_paused(service) && !is_moved(last)) {
         (task.spec, task.spec_hash) = (last.spec.clone(), last.spec_hash.clone());
     }
     task
+}
+
+/// Returns the task that may still run beside a new one. Of several, that is not always the one with the latest time of
+/// creation: the leader's clock may have been set back.
+fn in_the_way<'a>(tables: &Tables, slot: &'a ServiceSlot) -> Option<&'a Arc<Task>> {
+    let unconfirmed = slot.tasks.iter().filter(|task| may_be_running(tables, task));
+    unconfirmed
+        .filter(|task| is_lost(tables, task) || is_exclusive(tables, task))
+        .max_by_key(|task| (task.desired <= TaskState::Running, is_exclusive(tables, task), task.status.state))
 }
 
 /// Replaces a task that has exited, if its service's restart policy requires it; returns whether it did.

@@ -1,3 +1,4 @@
+mod failover;
 mod left_alone;
 
 use std::{

@@ -73,6 +73,18 @@ pub(crate) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> PredecessorSta
     }
 }
 
+/// Orders the lost task to stop whose successor gets a node in this transaction. Were both wanted for a moment, its node could
+/// return just then, and start it.
+pub(crate) fn dismiss_predecessor(tx: &mut Tx<'_>, successor: &Task) -> Result<(), StoreError> {
+    let is_wanted = |task: &Arc<Task>| task.desired <= TaskState::Running && may_be_running(tx, task);
+    let Some(id) = successor.replaces.as_ref().filter(|id| tx.tasks().get(id).is_some_and(is_wanted)) else {
+        return Ok(());
+    };
+
+    tracing::debug!(task = %id, successor = successor.name, "a task is to stop, because its node is down");
+    tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown)
+}
+
 /// Names the node that is down, and the command that removes it.
 pub(crate) fn unreachable_hint(tables: &Tables, node: &NodeId) -> String {
     format!(

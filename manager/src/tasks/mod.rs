@@ -28,8 +28,8 @@ pub(crate) use dependency::{
     started_with, stops_after_others, updated_dependency, waited_for,
 };
 pub(crate) use lost::{
-    PredecessorState, displayed, is_exclusive, is_lost, is_unreachable, may_be_running, orphan_tasks, predecessor,
-    unreachable_hint,
+    PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
+    orphan_tasks, predecessor, unreachable_hint,
 };
 pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
 pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_add_time, verdict};
