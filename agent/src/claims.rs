@@ -84,12 +84,14 @@ impl ClaimReporter {
         claims.into_keys().collect()
     }
 
-    /// Keeps the managers' records up to date for as long as a session lasts.
+    /// Keeps the managers' records up to date for as long as a session lasts. `assigned` is cancelled once the node has
+    /// that session's assignments.
     pub(crate) async fn send(
         &self,
         mut client: DispatcherClient<ManagerConnection>,
         session: &str,
         machine: &dyn Machine,
+        assigned: &CancellationToken,
     ) -> Status {
         let mut reported: Option<Claims> = None;
         loop {
@@ -108,6 +110,9 @@ impl ClaimReporter {
                     continue;
                 }
             };
+
+            // A task without a claim may have been replaced while the node was away, and must hear that before it starts.
+            assigned.cancelled().await;
             waiting.iter().for_each(CancellationToken::cancel);
 
             tokio::select! {

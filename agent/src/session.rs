@@ -131,13 +131,14 @@ async fn run_session(
             }
         }
     };
+    let assigned = CancellationToken::new();
     tokio::select! {
         biased;
         ended = alive => ended,
         ended = heartbeats(client.clone(), &session, worker, dispatchers.has_others()) => ended,
-        ended = assignments(client.clone(), &session, worker) => ended,
+        ended = assignments(client.clone(), &session, worker, &assigned) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
-        ended = worker.inner.claims.send(client.clone(), &session, &**machine) => ended,
+        ended = worker.inner.claims.send(client.clone(), &session, &**machine, &assigned) => ended,
         ended = report_inventory(client.clone(), &session, &**machine, inventory) => ended,
         ended = routes::exchange(client.clone(), &session, &**machine) => ended,
         ended = progress(client, &session, worker.progress()) => ended,
@@ -214,7 +215,13 @@ async fn heartbeats(
     }
 }
 
-async fn assignments(mut client: DispatcherClient<ManagerConnection>, session: &str, worker: &Worker) -> Status {
+/// Applies the assignments, and cancels `assigned` after the first set.
+async fn assignments(
+    mut client: DispatcherClient<ManagerConnection>,
+    session: &str,
+    worker: &Worker,
+    assigned: &CancellationToken,
+) -> Status {
     let request = AssignmentsRequest { session_id: session.to_owned(), confirms: true };
     let mut messages = match client.assignments(request).await {
         Ok(answer) => answer.into_inner(),
@@ -238,6 +245,8 @@ async fn assignments(mut client: DispatcherClient<ManagerConnection>, session: &
         if let Err(error) = AbortOnDropHandle::new(assigning).await {
             return Status::internal(format!("failed to apply assignments: {error}"));
         }
+        assigned.cancel();
+
         if let Some(ticket) = message.ticket {
             let request = ConfirmAssignmentsRequest { session_id: session.to_owned(), ticket };
             if let Err(error) = client.confirm_assignments(request).await {

@@ -52,6 +52,7 @@ pub(crate) struct WorkerInner {
     pub(crate) progress: ProgressPublisher,
     pub(crate) reports: StatusReporter,
     pub(crate) claims: ClaimReporter,
+    pub(crate) starting: task::StartingContainers,
     pub(crate) withdrawals: WithdrawalClient,
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
@@ -105,6 +106,7 @@ impl Worker {
             progress,
             reports: StatusReporter::default(),
             claims: ClaimReporter::default(),
+            starting: task::StartingContainers::default(),
             withdrawals: WithdrawalClient::default(),
             cancel,
             tasks: Mutex::default(),

@@ -35,8 +35,8 @@ impl Containers for EngineMachine {
         self.inner.engine.intended_claim(id).await
     }
 
-    fn other_writers(&self, id: &str) -> Vec<OtherWriter> {
-        self.inner.engine.other_writers(id)
+    fn other_writers(&self, id: &str, is_starting: &dyn Fn(&str) -> bool) -> Vec<OtherWriter> {
+        self.inner.engine.other_writers(id, is_starting)
     }
 
     async fn withhold_ports(&self, id: &str, withholds: bool) -> Result<(), String> {

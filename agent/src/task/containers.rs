@@ -27,9 +27,9 @@ pub trait Containers: Send + Sync + 'static {
         None
     }
 
-    /// Returns the running containers of services that can write to one of this container's sources.
-    fn other_writers(&self, id: &str) -> Vec<OtherWriter> {
-        let _ = id;
+    /// Returns the running and the starting containers of services that can write to one of this container's sources.
+    fn other_writers(&self, id: &str, is_starting: &dyn Fn(&str) -> bool) -> Vec<OtherWriter> {
+        let _ = (id, is_starting);
         Vec::new()
     }
 

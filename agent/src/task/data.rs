@@ -6,6 +6,7 @@ use hoist_proto::spec::{ClaimOwner, ClaimScope, OtherWriter, Task, TaskState};
 use tokio::time::Instant;
 
 use super::driver::{NextStep, PREDECESSOR_POLL_INTERVAL, TaskDriver};
+use super::starting::BegunStart;
 use crate::claims::AnnouncedClaim;
 
 /// How long to wait for a writer that no task of this node is stopping.
@@ -28,7 +29,7 @@ impl TaskDriver {
     /// Returns how to go on if a container that this one replaces can still write to its data.
     pub(super) fn wait_for_other_writers(&mut self, task: &Task) -> Option<NextStep> {
         let container = self.container.as_ref().filter(|_| ClaimScope::of_task(task) != ClaimScope::Nothing)?;
-        let writers = self.machine().other_writers(&container.id);
+        let writers = self.machine().other_writers(&container.id, &|id| self.worker.inner.starting.contains(id));
         let mut roles = writers.iter().map(|writer| (writer, self.role_of(writer, task)));
         let (writer, role) = roles.find(|(_, role)| *role != WriterRole::Neighbour)?;
 
@@ -41,6 +42,11 @@ impl TaskDriver {
 
         self.report(TaskState::Ready, &format!("waiting until container {} no longer writes to its data", writer.name));
         Some(NextStep::Pause(PREDECESSOR_POLL_INTERVAL))
+    }
+
+    /// Makes the task's successors wait as if its container were running. An order to stop does not interrupt a start.
+    pub(super) fn begin_start(&self, task: &Task) -> Option<BegunStart> {
+        Some(self.worker.inner.starting.begin(&task.id, &self.container.as_ref()?.id))
     }
 
     fn role_of(&self, writer: &OtherWriter, task: &Task) -> WriterRole {

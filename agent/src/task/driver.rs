@@ -225,6 +225,7 @@ impl TaskDriver {
     }
 
     async fn start(&mut self, task: &Task) -> NextStep {
+        let _start = self.begin_start(task);
         if self.status.state == TaskState::Starting
             && let Some(container) = &self.container
             && let Some(seen) = self.machine().look(&container.id, &self.status).await

@@ -9,8 +9,10 @@ mod data;
 mod driver;
 mod predecessors;
 mod reboot;
+mod starting;
 #[cfg(test)]
 mod tests;
 
 pub use containers::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
 pub(crate) use driver::TaskDriver;
+pub(crate) use starting::StartingContainers;

@@ -26,7 +26,15 @@ impl TaskDriver {
             self.worker.wait_until_confirmed().await;
             return NextStep::Again;
         }
-        let error = match (self.prepare(task).await, &self.container) {
+
+        let prepared = self.prepare(task).await;
+        let _start = self.begin_start(task);
+        // A successor may have started during the preparation.
+        if self.desired.borrow().desired > TaskState::Running || self.desired.has_changed().is_err() {
+            return NextStep::Again;
+        }
+
+        let error = match (prepared, &self.container) {
             (Err(Some(error)), _) => error,
             (Err(None), _) | (Ok(()), None) => return NextStep::Again,
             (Ok(()), Some(container)) => match self.machine().start(&container.id).await {

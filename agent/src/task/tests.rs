@@ -1,5 +1,7 @@
 //! Tests the driver on a machine with a single fake container.
 
+mod writers;
+
 use std::{
     io,
     sync::{

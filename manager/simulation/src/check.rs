@@ -179,7 +179,8 @@ fn records(tables: &Tables) -> Result<(), String> {
 
 fn described(task: &Task) -> String {
     let (desired, status) = (task.desired, &task.status);
-    format!("{} (should be {desired}, is {}: {})", task.name, status.state, status.message)
+    let why = status.error.as_deref().unwrap_or(&status.message);
+    format!("{} (should be {desired}, is {}: {why})", task.name, status.state)
 }
 
 /// Checks that the cluster has converged: all managers have the same state, acknowledged writes are present, and the

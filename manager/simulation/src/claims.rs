@@ -1,6 +1,6 @@
 //! A machine's claims. The content of the data is not simulated: a claim says that this machine has some.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use hoist_proto::spec::{Claim, ClaimOwner, DataKind, Mount, MountKind, Task, WrittenData};
 
@@ -22,10 +22,10 @@ pub(crate) fn claim_of(task: &Task) -> Option<Claim> {
     Some(claim).filter(|claim| !claim.is_empty() && !is_job)
 }
 
-/// Returns the named volumes on a machine's own disk that its claims are about.
-pub(crate) fn named_volumes(ledger: &SimulatedLedger) -> BTreeSet<String> {
-    let data = ledger.values().flat_map(|claim| &claim.data);
-    data.filter(|data| data.kind == DataKind::Volume && !data.is_shared).map(|data| data.source.clone()).collect()
+/// Returns the named volumes that a task needs on its machine's own disk.
+pub(crate) fn named_volumes(task: &Task) -> impl Iterator<Item = String> {
+    let data = claim_of(task).into_iter().flat_map(|claim| claim.data);
+    data.filter(|data| data.kind == DataKind::Volume && !data.is_shared).map(|data| data.source)
 }
 
 fn written_data(mount: &Mount, slot: u32) -> WrittenData {

@@ -1,7 +1,7 @@
 //! Containers without processes, which the real agent manages on a simulated machine.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -44,11 +44,15 @@ struct SimulatedMachineState {
     made: BTreeMap<String, SimulatedContainer>,
     saved: Option<Vec<u8>>,
     volume: SimulatedVolume,
+    /// The names of the other volumes on this machine's disk.
+    other_volumes: BTreeSet<String>,
     ledger: SimulatedLedger,
     /// The tasks whose containers have completed here.
     completed: Vec<Task>,
     /// The tasks whose running containers were stopped here.
     stopped: Vec<Task>,
+    /// Whether a task is being prepared that has no claim here yet.
+    has_newcomer: bool,
     /// The number of times that the agent was started.
     life: u64,
 }
@@ -88,9 +92,11 @@ impl SimulatedContainers {
                 made: BTreeMap::new(),
                 saved: None,
                 volume: SimulatedVolume::default(),
+                other_volumes: BTreeSet::new(),
                 ledger: SimulatedLedger::new(),
                 completed: Vec::new(),
                 stopped: Vec::new(),
+                has_newcomer: false,
                 life: 0,
             }),
         }
@@ -142,6 +148,16 @@ impl SimulatedContainers {
     /// Returns the tasks that were stopped since the last call.
     pub(crate) fn take_stopped(&self) -> Vec<Task> {
         std::mem::take(&mut self.inside().stopped)
+    }
+
+    /// Returns whether a task has arrived since the last call whose slot will write here for the first time.
+    pub(crate) fn take_newcomer(&self) -> bool {
+        std::mem::take(&mut self.inside().has_newcomer)
+    }
+
+    fn note_arrival(&self, task: &Task) {
+        let mut inside = self.inside();
+        inside.has_newcomer |= claims::claim_of(task).is_some_and(|claim| !inside.ledger.contains_key(&claim.owner));
     }
 
     pub(crate) fn incarnation(&self) -> u64 {
@@ -224,12 +240,15 @@ impl task::Containers for AgentIncarnation {
     }
 
     async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
+        self.containers.note_arrival(&order.task);
         let mut inside = self.after(400).await;
         order.check()?;
         let task = order.task;
         if data::mounts_volume(&task) {
             inside.volume.named.get_or_insert(0);
         }
+        inside.other_volumes.extend(claims::named_volumes(&task).filter(|name| name != DATABASE_VOLUME));
+
         let is_same = |made: &SimulatedContainer| made.task.name == task.name && made.task.spec_hash == task.spec_hash;
         if let Some((id, made)) = inside.made.iter().find(|(_, made)| is_same(made)) {
             return Ok(container(id, made));
@@ -269,11 +288,14 @@ impl task::Containers for AgentIncarnation {
         }
     }
 
-    fn other_writers(&self, id: &str) -> Vec<OtherWriter> {
+    fn other_writers(&self, id: &str, is_starting: &dyn Fn(&str) -> bool) -> Vec<OtherWriter> {
         let inside = self.containers.inside();
         let Some(own) = inside.made.get(id).and_then(|made| claims::claim_of(&made.task)) else { return Vec::new() };
 
-        let running = inside.made.iter().filter(|(_, made)| matches!(made.state, SimulatedContainerState::Runs(_)));
+        let running = inside
+            .made
+            .iter()
+            .filter(|(id, made)| is_starting(id) || matches!(made.state, SimulatedContainerState::Runs(_)));
         let as_writer = |(id, made): (&String, &SimulatedContainer)| {
             let claimant = claims::claim_of(&made.task)?;
             let shares_data = claimant.data.iter().any(|data| own.data.iter().any(|one| one.source == data.source));
@@ -349,7 +371,7 @@ impl Machine for AgentIncarnation {
 
     async fn inventory(&self) -> Option<Inventory> {
         let inside = self.after(5).await;
-        let mut volumes = claims::named_volumes(&inside.ledger);
+        let mut volumes = inside.other_volumes.clone();
         volumes.extend(inside.volume.named.map(|_| DATABASE_VOLUME.to_owned()));
         Some(Inventory { volumes: volumes.into_iter().collect(), ..Inventory::default() })
     }

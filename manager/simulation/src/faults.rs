@@ -95,6 +95,26 @@ pub(crate) async fn run(world: Rc<SimulatedCluster>) {
     }
 }
 
+/// Cuts agents off between the arrival of a task and its first claim there, a moment that random faults rarely hit.
+pub(crate) async fn cut_off_newcomers(world: Rc<SimulatedCluster>) {
+    while world.is_active() {
+        for agent in &world.agents {
+            if !agent.containers.take_newcomer() || !world.chance.with_permille(400) {
+                continue;
+            }
+
+            world.record_event(|| format!("agent {} is cut off before a claim", agent.number));
+            world.counts.borrow_mut().faults += 1;
+            for machine in &world.machines {
+                world.network.cut(agent.host, machine.host);
+                world.network.cut(machine.host, agent.host);
+            }
+            later(&world, 5_000, 20_000, |world| world.network.heal());
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
 /// Drops change notifications to the managers' control loops, until the simulation ends.
 pub(crate) async fn drop_notifications(world: Rc<SimulatedCluster>) {
     while world.is_active() {

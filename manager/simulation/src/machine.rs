@@ -22,7 +22,7 @@ use hoist_store::Store;
 use hoist_toolbox::chain;
 use tokio::{
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-    task::JoinHandle,
+    task::JoinSet,
     time::Instant,
 };
 
@@ -30,6 +30,8 @@ use crate::{clock::SkewedClock, network::HostIndex, randomness::SeededRng, world
 
 /// The number of log entries between snapshots. It is low, so that there are many snapshots.
 const SNAPSHOT_INTERVAL: u64 = 60;
+/// How long a manager that is starting may wait for a disk that fails.
+const START_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A manager's machine.
 pub(crate) struct ManagerMachine {
@@ -64,14 +66,8 @@ pub(crate) struct ManagerHandles {
 
 struct RunningManager {
     reached: ManagerHandles,
-    /// Aborting these drops the manager and its loops.
-    tasks: Vec<JoinHandle<()>>,
-}
-
-impl Drop for RunningManager {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
-    }
+    /// Dropping these drops the manager and its loops.
+    _tasks: JoinSet<()>,
 }
 
 /// Passes on the messages that raft sends.
@@ -149,8 +145,22 @@ impl ManagerMachine {
 
     /// Starts the manager, and initializes its log as specified by `begin`.
     pub(crate) async fn start_as(&self, world: &Rc<SimulatedCluster>, begin: LogBootstrap) -> Result<(), String> {
+        // A power cut waits for the start, and only a power cut repairs the disk.
+        let disk_has_failed = async {
+            loop {
+                tokio::time::sleep(START_PATIENCE).await;
+                if self.disk.borrow().is_failing() {
+                    break;
+                }
+            }
+        };
+
         self.starts.set(true);
-        let started = self.start_now(world, begin).await;
+        let started = tokio::select! {
+            biased;
+            started = self.start_now(world, begin) => started,
+            () = disk_has_failed => Err(format!("the disk of manager {} has failed during its start", self.host)),
+        };
         self.starts.set(false);
         started
     }
@@ -165,10 +175,9 @@ impl ManagerMachine {
         let config = RaftNodeConfig { begin, simulated: Some(simulated), ..RaftNodeConfig::default() };
         let (raft, hand) = Raft::start_manual(config, store.clone(), SimulatedTransport(sender))
             .map_err(|error| format!("manager {} failed to restart: {}", self.host, chain(&error)))?;
-        let mut tasks = vec![
-            tokio::task::spawn_local(drive(hand, world.chance.clone())),
-            tokio::task::spawn_local(carry(self.host, out, world.clone())),
-        ];
+        let mut tasks = JoinSet::new();
+        tasks.spawn_local(drive(hand, world.chance.clone()));
+        tasks.spawn_local(carry(self.host, out, world.clone()));
         let hostname = format!("manager{}", self.host);
         let images = Arc::new(NoImages);
         let mut manager = Manager::start_on_raft(raft.clone(), store.clone(), self.node.clone(), hostname, images)
@@ -183,11 +192,11 @@ impl ManagerMachine {
             store,
         };
         let (failed, host) = (world.clone(), self.host);
-        tasks.push(tokio::task::spawn_local(async move {
+        tasks.spawn_local(async move {
             let error = manager.failed().await;
             failed.fail(format!("manager {host} failed: {}", chain(&error)));
-        }));
-        *self.running.borrow_mut() = Some(RunningManager { reached, tasks });
+        });
+        *self.running.borrow_mut() = Some(RunningManager { reached, _tasks: tasks });
         Ok(())
     }
 

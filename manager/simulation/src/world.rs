@@ -36,6 +36,8 @@ const REGISTER_CLIENTS: usize = 4;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the cluster may take to converge once all faults are repaired.
 pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A run that needs longer to set up, repair and check its cluster is stuck.
+const MAX_TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(1800);
 /// The time within which the clients' last requests finish.
 const CLIENT_DRAIN_TIME: Duration = Duration::from_secs(15);
 /// The time between an agent's heartbeats.
@@ -197,7 +199,9 @@ impl SimulatedCluster {
 
     /// Sets up the cluster, injects faults for the configured duration, and checks the result.
     pub(crate) async fn run(self: &Rc<Self>, setup: &SimulationSetup) -> Result<(u64, SimulationCounts), String> {
-        let outcome = self.run_through(setup).await;
+        let limit = setup.faults.saturating_mul(2).saturating_add(MAX_TIME_WITHOUT_FAULTS);
+        let outcome = timeout(limit, self.run_through(setup)).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(format!("the run has not ended after {} s", limit.as_secs())));
         hoist_proto::id::set_thread_seed(None);
         match self.failure.take() {
             Some(failure) => Err(failure),
@@ -263,6 +267,9 @@ impl SimulatedCluster {
             tokio::task::spawn_local(moves::run_move_client(self.clone(), first + REGISTER_CLIENTS));
         }
         tokio::task::spawn_local(faults::run(self.clone()));
+        if self.seed.is_multiple_of(3) {
+            tokio::task::spawn_local(faults::cut_off_newcomers(self.clone()));
+        }
         let until = Instant::now() + faults;
         while Instant::now() < until && self.has_no_failure() {
             sleep(CHECK_INTERVAL).await;

@@ -33,9 +33,14 @@ impl Engine {
         self.inner.check_claimed_data(Some(planned.claimant), planned.mounts).await
     }
 
-    /// Returns the containers of services that can write to one of this container's sources.
-    pub fn other_writers(&self, name: &str) -> Vec<OtherWriter> {
-        self.inner.registry.find(name).map(|handle| self.inner.other_writers(&handle.record())).unwrap_or_default()
+    /// Returns the containers of services that can write to one of this container's sources. `is_starting` tells by
+    /// its id whether one is about to.
+    pub fn other_writers(&self, name: &str, is_starting: &dyn Fn(&str) -> bool) -> Vec<OtherWriter> {
+        self.inner
+            .registry
+            .find(name)
+            .map(|handle| self.inner.other_writers(&handle.record(), is_starting))
+            .unwrap_or_default()
     }
 
     /// Deletes a volume, and publishes that.

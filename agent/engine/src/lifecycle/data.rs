@@ -100,7 +100,11 @@ impl EngineInner {
     }
 
     /// Returns the containers of services that can write to one of this container's sources.
-    pub(crate) fn other_writers(&self, record: &ContainerRecord) -> Vec<OtherWriter> {
+    pub(crate) fn other_writers(
+        &self,
+        record: &ContainerRecord,
+        is_starting: &dyn Fn(&str) -> bool,
+    ) -> Vec<OtherWriter> {
         let own = sources(record);
         if own.iter().all(|mount| mount.written_source().is_none()) {
             return Vec::new();
@@ -109,12 +113,12 @@ impl EngineInner {
         let mut writers = Vec::new();
         for handle in self.registry.all().into_iter().filter(|handle| handle.id != record.id) {
             let other = handle.record();
-            let status = handle.status();
-            let is_alive = status.is_up() || status == ContainerStatus::Restarting;
+            let is_alive = |status: ContainerStatus| status.is_up() || status == ContainerStatus::Restarting;
             let shares = |theirs: &Mount| own.iter().any(|mount| mount.writes_same_data(theirs));
 
-            if is_alive
-                && other.mounts.iter().any(|planned| shares(&planned.mount))
+            // In this order, a start that ends meanwhile is not missed.
+            if other.mounts.iter().any(|planned| shares(&planned.mount))
+                && (is_starting(other.id.as_str()) || is_alive(handle.status()))
                 && let Some(claimant) = other.claimant()
             {
                 writers.push(OtherWriter { id: other.id.clone(), name: other.name.clone(), claimant });

@@ -1,0 +1,177 @@
+//! A task with data starts only when nothing else can write in its place.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use hoist_proto::{
+    clock::system,
+    id::{ContainerId, NodeId},
+    protocol::Protocol,
+    spec::{Claim, ClaimOwner, NodeDescription, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
+    wire::{AssignmentChange, assignment_change::Item, dispatcher_client::DispatcherClient},
+};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::UnreachableDispatchers;
+use crate::{
+    Machine, ManagerConnection, NodeConfig,
+    claims::ClaimReporter,
+    task::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
+    testing::task,
+    worker::Worker,
+};
+
+const START_TIME: Duration = Duration::from_secs(2);
+const STOP_TIME: Duration = Duration::from_secs(10);
+
+fn claim_of(task: &Task) -> Claim {
+    let service = task.service.clone();
+    Claim { owner: ClaimOwner::of(task), service, project: None, data: Vec::new(), earlier: Vec::new() }
+}
+
+/// All its containers write to the same data.
+#[derive(Default)]
+struct SlowMachine {
+    containers: Mutex<BTreeMap<String, Task>>,
+    history: Mutex<Vec<String>>,
+}
+
+impl SlowMachine {
+    fn set(&self, id: &str, state: TaskState) {
+        let mut containers = self.containers.lock().unwrap();
+        let task = containers.get_mut(id).unwrap();
+        task.status.state = state;
+        self.history.lock().unwrap().push(format!("{} {state}", task.name));
+    }
+}
+
+#[hoist_toolbox::boxed]
+impl Containers for SlowMachine {
+    async fn find(&self, _: &Task, _: Option<&str>) -> Option<TaskContainer> {
+        None
+    }
+
+    async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
+        let id = ContainerId::random().to_string();
+        self.containers.lock().unwrap().insert(id.clone(), order.task);
+        Ok(TaskContainer::new(id, Arc::default()))
+    }
+
+    fn other_writers(&self, own: &str, is_starting: &dyn Fn(&str) -> bool) -> Vec<OtherWriter> {
+        let containers = self.containers.lock().unwrap();
+        containers
+            .iter()
+            .filter(|(id, task)| *id != own && (is_starting(id) || task.status.state == TaskState::Running))
+            .map(|(id, task)| OtherWriter {
+                id: id.parse().unwrap(),
+                name: task.name.clone(),
+                claimant: claim_of(task),
+            })
+            .collect()
+    }
+
+    async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
+        sleep(START_TIME).await;
+        self.set(id, TaskState::Running);
+        Ok(())
+    }
+
+    async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
+        let status = TaskStatus { state: self.containers.lock().unwrap()[id].status.state, ..before.clone() };
+        let is_up = status.state == TaskState::Running;
+        Some(ObservedContainer { status, is_up, exit_code: None, started: None, unhealthy: String::new() })
+    }
+
+    async fn signal(&self, _: &str, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn stop(&self, id: &str, _: &Task) -> Result<(), String> {
+        sleep(STOP_TIME).await;
+        self.set(id, TaskState::Shutdown);
+        Ok(())
+    }
+
+    async fn remove(&self, _: &str, _: &Task) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn checkpoint(&self, _: &str, _: &TaskCheckpoint) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn restore(&self, _: &str, _: &TaskCheckpoint, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[hoist_toolbox::boxed]
+impl Machine for SlowMachine {
+    async fn describe(&self) -> NodeDescription {
+        NodeDescription::default()
+    }
+
+    async fn load(&self) -> io::Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
+    async fn save(&self, _: Vec<u8>) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+async fn worker_on(machine: Arc<SlowMachine>) -> Worker {
+    let dispatchers = Arc::new(UnreachableDispatchers);
+    let config = NodeConfig { node: NodeId::random(), clock: system(), protocol: Protocol::NEWEST, dispatchers };
+    Worker::load(machine, &config, Default::default(), Default::default(), CancellationToken::new()).await
+}
+
+async fn assign_only(worker: &Worker, tasks: impl IntoIterator<Item = Task>) {
+    let change = |task| {
+        let item = Some(Item::Task(serde_json::to_vec(&task).unwrap()));
+        AssignmentChange { item, ..AssignmentChange::default() }
+    };
+    worker.assign(tasks.into_iter().map(change).collect(), true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_waits_for_a_container_that_is_still_starting() {
+    for order in [Some(TaskState::Shutdown), Some(TaskState::Remove), None] {
+        let machine = Arc::new(SlowMachine::default());
+        let worker = worker_on(machine.clone()).await;
+        let old = Task { name: "old".into(), ..task() };
+        let new = Task { name: "new".into(), service: old.service.clone(), ..task() };
+
+        assign_only(&worker, [old.clone()]).await;
+        sleep(START_TIME / 2).await;
+        let dismissed = order.map(|desired| Task { desired, ..old });
+        assign_only(&worker, dismissed.into_iter().chain([new])).await;
+
+        sleep(STOP_TIME * 3).await;
+        assert_eq!(*machine.history.lock().unwrap(), ["old running", "old shutdown", "new running"], "{order:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_answer_about_a_claim_lets_a_task_start_before_the_assignments_have_arrived() {
+    let reporter = ClaimReporter::default();
+    let task = task();
+    let announced = reporter.announce(&task.id, claim_of(&task));
+
+    let assigned = CancellationToken::new();
+    let has_assignments = assigned.clone();
+    let manager = ManagerConnection::new(tower::service_fn(|_| async { Err(Status::unimplemented("too old")) }));
+    tokio::spawn(async move {
+        reporter.send(DispatcherClient::new(manager), "session", &SlowMachine::default(), &has_assignments).await
+    });
+
+    assert!(timeout(STOP_TIME, announced.stored()).await.is_err());
+    assigned.cancel();
+    assert!(timeout(STOP_TIME, announced.stored()).await.is_ok());
+}
