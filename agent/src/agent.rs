@@ -51,6 +51,11 @@ impl Agent {
         Self { machine, cancel, loops, _ends: ends }
     }
 
+    /// Returns the machine that the agent manages.
+    pub fn machine(&self) -> Arc<dyn Machine> {
+        self.machine.clone()
+    }
+
     /// Stops the agent; containers continue to run.
     #[hoist_toolbox::boxed]
     pub async fn stop(mut self) {

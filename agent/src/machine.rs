@@ -114,6 +114,12 @@ pub trait Machine: Containers {
         let _ = table;
     }
 
+    /// Asks the leader whether a command is waiting for the deletion of a named volume, or of a service's anonymous ones.
+    async fn may_delete(&self, record_id: &str) -> bool {
+        let _ = record_id;
+        false
+    }
+
     /// Removes networks and volumes whose records are gone: networks once no container uses them, volumes only if a command
     /// is waiting for that now.
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {

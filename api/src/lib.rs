@@ -44,6 +44,7 @@ pub use docker::services::list::status as service_status;
 pub use hoist::backups::{back_up, end_interrupted_backup};
 pub use hoist::dashboard::DashboardControl;
 pub use hoist::data::{find_missing_data, measure_data};
+pub use hoist::deleted_paths::accept_for_up as accept_deleted_paths;
 pub use hoist::deleted_volumes::sweep_deleted_volumes;
 pub use hoist::distribution::{fetch_on, with_address};
 pub use hoist::input_meter::InputMeters;

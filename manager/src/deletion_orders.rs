@@ -16,15 +16,16 @@ pub(crate) struct DeletionOrders(Arc<Mutex<Vec<Weak<DeletionOrder>>>>);
 
 /// The order of one command. It holds until it is dropped, or nobody reads the command's progress any longer.
 #[derive(Debug)]
-pub(crate) struct DeletionOrder {
-    client: Sender<ProjectEvent>,
+pub struct DeletionOrder {
+    /// `None` if the command goes on without its client.
+    client: Option<Sender<ProjectEvent>>,
     /// The ids of named volumes, and of services for their anonymous ones.
     record_ids: Mutex<BTreeSet<String>>,
 }
 
 impl DeletionOrders {
-    pub(crate) fn begin(&self, client: &Sender<ProjectEvent>) -> Arc<DeletionOrder> {
-        let order = Arc::new(DeletionOrder { client: client.clone(), record_ids: Mutex::default() });
+    pub(crate) fn begin(&self, client: Option<&Sender<ProjectEvent>>) -> Arc<DeletionOrder> {
+        let order = Arc::new(DeletionOrder { client: client.cloned(), record_ids: Mutex::default() });
 
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|other| other.strong_count() > 0);
@@ -44,7 +45,7 @@ impl DeletionOrder {
     }
 
     pub(crate) fn holds(&self) -> bool {
-        !self.client.is_closed()
+        self.client.as_ref().is_none_or(|client| !client.is_closed())
     }
 
     fn includes(&self, record_id: &str) -> bool {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
-    spec::{ContainerSpec, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind, TaskImage},
+    spec::{ContainerSpec, Mount, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
@@ -67,6 +67,16 @@ pub trait ImageSource: Send + Sync + 'static {
     fn check_settings(&self, container: &ContainerSpec) -> Result<(), String> {
         let _ = container;
         Ok(())
+    }
+
+    /// On a single machine, gives up those paths among the mounts of an `up` that a user has deleted. Returns the notices.
+    fn accept_deleted_paths<'a>(
+        &'a self,
+        project: &'a str,
+        mounts: Vec<Mount>,
+    ) -> Pin<Box<dyn Future<Output = Vec<ProjectEvent>> + Send + 'a>> {
+        let _ = (project, mounts);
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     /// Asks a node whether these containers would find their data. Returns what is missing, for users.

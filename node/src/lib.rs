@@ -83,6 +83,7 @@ struct MemberSnapshot {
     node: Option<NodeId>,
     control: Option<ControlApi>,
     leadership: Option<Leadership>,
+    machine: Option<Arc<dyn hoist_agent::Machine>>,
     place: Option<JoinedCluster>,
     /// Why the node's part of the cluster cannot run, if it cannot.
     error: String,
@@ -137,6 +138,13 @@ impl Member {
     /// Returns the control plane, if this node has one: on its own, or as a manager.
     pub fn control(&self) -> Option<ControlApi> {
         self.now().control
+    }
+
+    /// Asks the leader whether a command is waiting for the deletion of a named volume, or of a service's anonymous ones.
+    #[hoist_toolbox::boxed]
+    pub async fn is_deletion_ordered(&self, record_id: &str) -> bool {
+        let Some(machine) = self.now().machine else { return false };
+        machine.may_delete(record_id).await
     }
 
     /// Waits until this node leads, alone or in a cluster. Returns its control plane, and a token that is cancelled when

@@ -165,6 +165,7 @@ impl RunningNode {
         let agent = Self::agent(member, &node, Arc::new(SingleDispatcher(channel)), Arc::new(NoImageNodes)).await;
         let now = MemberSnapshot {
             node: Some(node),
+            machine: Some(agent.machine()),
             control: Some(manager.control().clone()),
             leadership: Some(manager.leadership().clone()),
             ..MemberSnapshot::default()
@@ -272,6 +273,7 @@ impl RunningNode {
         }
         let now = MemberSnapshot {
             node: Some(node),
+            machine: Some(agent.machine()),
             control: manager.as_ref().map(|manager| manager.control().clone()),
             leadership: manager.as_ref().map(|manager| manager.leadership().clone()),
             place: Some(JoinedCluster { link, role: subject.role, address: advertise, remotes, images }),

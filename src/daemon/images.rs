@@ -15,7 +15,7 @@ use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label::PROJECT,
-    spec::{ContainerSpec, PlannedMounts, ProjectEvent, ResourceKind, TaskImage},
+    spec::{ContainerSpec, Mount, PlannedMounts, ProjectEvent, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
@@ -156,6 +156,17 @@ impl ImageSource for LocalImages {
         container.hostname.take_if(|name| is_template(name));
         container.mounts.retain(|mount| !mount.source.iter().chain([&mount.target]).any(is_template));
         self.engine.check_settings(container).map_err(|error| error.message())
+    }
+
+    fn accept_deleted_paths<'a>(
+        &'a self,
+        project: &'a str,
+        mounts: Vec<Mount>,
+    ) -> Pin<Box<dyn Future<Output = Vec<ProjectEvent>> + Send + 'a>> {
+        Box::pin(async move {
+            let Some(api) = self.api.get() else { return Vec::new() };
+            hoist_api::accept_deleted_paths(api, project, mounts).await
+        })
     }
 
     fn find_missing_data<'a>(

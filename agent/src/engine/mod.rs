@@ -335,6 +335,10 @@ impl Machine for EngineMachine {
         self.inner.routes.set_table(table);
     }
 
+    async fn may_delete(&self, record_id: &str) -> bool {
+        self.is_deletion_ordered(record_id, false).await
+    }
+
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {
         for network in networks {
             self.inner.resources.drop_network(network).await;

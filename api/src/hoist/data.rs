@@ -13,11 +13,12 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         Claim, ClaimHolders, DataFinding, DataKind, DataState, DataSummary, DeletionCause, ForgetRequest, Node,
-        NodeData, NodeState, PlannedMounts, VolumeStep, VolumeStepError,
+        NodeData, NodeState, PlannedMounts, ProjectEvent, VolumeStep, VolumeStepError,
     },
 };
 use hoist_toolbox::{blocking, chain};
 use serde::de::DeserializeOwned;
+use tokio::sync::mpsc::Sender;
 
 use super::{node_reports::is_own, volume_steps::take_step};
 use crate::{ApiState, body::JsonBody, error::ApiError, params::QueryParams};
@@ -192,22 +193,48 @@ pub(super) struct ServiceRemoval {
 }
 
 /// Gives up the anonymous volumes of a project's removed services, whose next containers get new ones, as with Compose.
-pub(super) async fn release_anonymous_volumes(state: &ApiState, removal: &ServiceRemoval) {
-    let ServiceRemoval { project, services, deletes } = removal;
-    let Ok(control) = state.control() else { return };
+/// None is deleted after this has returned, or after the `client` has gone. Fails if one was to be deleted, and is kept.
+pub(super) async fn release_anonymous_volumes(
+    state: &ApiState,
+    removal: &ServiceRemoval,
+    client: Option<&Sender<ProjectEvent>>,
+) -> Result<(), String> {
+    let &ServiceRemoval { ref project, ref services, deletes } = removal;
+    let Ok(control) = state.control() else { return Ok(()) };
     let mut abandoned = control.abandoned_anonymous_volumes(project, services);
     if abandoned.is_empty() {
-        return;
+        return Ok(());
     }
 
+    let _order = deletes.then(|| control.order_anonymous_deletion(abandoned.values().flatten(), client));
     let nodes = reachable_nodes(state).unwrap_or_default();
     let requests = nodes.iter().filter_map(|node| {
-        let step = VolumeStep::ReleaseAnonymous { services: abandoned.remove(&node.id)?, deletes: *deletes };
+        let services = abandoned.remove(&node.id)?;
+        let step = VolumeStep::ReleaseAnonymous { services, deletes, needs_confirmation: deletes };
         Some(ask_node::<()>(state, node, step))
     });
-    for error in join_all(requests.collect::<Vec<_>>()).await.into_iter().filter_map(Result::err) {
-        tracing::warn!(project, error = chain(&error), "anonymous volumes stay with their services");
+    let answers = join_all(requests.collect::<Vec<_>>()).await;
+
+    let errors: Vec<String> = answers.into_iter().filter_map(Result::err).map(|error| chain(&error)).collect();
+    for error in &errors {
+        tracing::warn!(project, error, "anonymous volumes stay with their services");
     }
+    match errors.first().filter(|_| deletes) {
+        Some(why) => {
+            Err(format!("anonymous volumes are kept: {why}; run \"hoist down -v SERVICE\" when the node answers again"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Fails unless a command is waiting for the deletion of these services' anonymous volumes.
+pub(super) async fn confirm_deletion(state: &ApiState, services: &[ServiceId]) -> Result<(), ApiError> {
+    for service in services {
+        if !state.member.is_deletion_ordered(service.as_str()).await {
+            return Err(ApiError::conflict("no manager has confirmed the deletion of anonymous volumes"));
+        }
+    }
+    Ok(())
 }
 
 /// Takes [`VolumeStep::ReleaseAnonymous`] on this node.

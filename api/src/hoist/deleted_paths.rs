@@ -9,31 +9,24 @@ use axum::{
     extract::{Path, State},
 };
 use futures_util::{Stream, stream};
-use hoist_proto::spec::{Claim, Mount, ProjectEvent, UpRequest, WrittenData};
+use hoist_proto::spec::{Claim, Mount, ProjectEvent, WrittenData};
 use hoist_toolbox::{blocking, mount_table};
 use hoist_volume::{Absence, VolumeStore};
 
 use crate::{ApiState, body::JsonBody};
 
 /// Gives up the deleted paths that an `up` mounts, and returns a notice for each.
-pub(super) async fn accept_for_up(
-    state: &ApiState,
-    project: &str,
-    request: &UpRequest,
-) -> impl Stream<Item = ProjectEvent> + use<> {
-    let mut deleted = find_deleted(state, project, |claim| claim.all_data().cloned().collect()).await;
-
-    if !deleted.is_empty()
-        && let Some(control) = state.member.control()
-    {
-        // The `up` itself reports what is wrong with the request.
-        let mounts = control.planned_mounts(project, request.clone()).await.unwrap_or_default();
-        let volumes = state.engine.volumes().clone();
-        let is_mounted = move |data: &WrittenData| mounts.iter().any(|mount| writes_to(&volumes, mount, data));
-        deleted = blocking(move || deleted.into_iter().filter(is_mounted).collect()).await;
+#[hoist_toolbox::boxed]
+pub async fn accept_for_up(state: &ApiState, project: &str, mounts: Vec<Mount>) -> Vec<ProjectEvent> {
+    let deleted = find_deleted(state, project, |claim| claim.all_data().cloned().collect()).await;
+    if deleted.is_empty() {
+        return Vec::new();
     }
 
-    stream::iter(give_up(state, deleted).await)
+    let volumes = state.engine.volumes().clone();
+    let is_mounted = move |data: &WrittenData| mounts.iter().any(|mount| writes_to(&volumes, mount, data));
+    let mounted = blocking(move || deleted.into_iter().filter(is_mounted).collect()).await;
+    give_up(state, mounted).await
 }
 
 /// Gives up the deleted paths of a project's containers that do not run, and returns a notice for each.

@@ -119,8 +119,7 @@ pub async fn up(
     NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Response, ApiError> {
     request.passed_by = origin_node(&headers);
-    let notices = deleted_paths::accept_for_up(&state, &name, &request).await;
-    Ok(lines(&state, notices.chain(state.control()?.up(&name, request))))
+    Ok(lines(&state, state.control()?.up(&name, request)))
 }
 
 /// `POST /hoist/v1/projects/{name}/publish-ports`: opens the ports that an `up` has withheld.
@@ -151,10 +150,14 @@ fn follow_removal(
                 }
                 event = events.next() => event,
             };
-            let Some(event) = event else { break };
+            let Some(mut event) = event else { break };
 
             if matches!(event, ProjectEvent::Done | ProjectEvent::Error { .. }) {
-                data::release_anonymous_volumes(&releasing, &removal).await;
+                let released =
+                    data::release_anonymous_volumes(&releasing, &removal, is_interruptible.then_some(&sender)).await;
+                if let (Err(message), ProjectEvent::Done) = (released, &event) {
+                    event = ProjectEvent::Error { message, exit_code: 1 };
+                }
             }
             let _ = sender.send(event).await;
         }

@@ -142,7 +142,10 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
         VolumeStep::ForgetData { source, even_if_present } => {
             value(data::forget_here(&state, source, even_if_present).await)
         }
-        VolumeStep::ReleaseAnonymous { services, deletes } => {
+        VolumeStep::ReleaseAnonymous { services, deletes, needs_confirmation } => {
+            if needs_confirmation {
+                data::confirm_deletion(&state, &services).await?;
+            }
             data::release_here(&state, services, deletes).await;
             Json::default()
         }

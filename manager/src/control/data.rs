@@ -1,18 +1,22 @@
 //! Where the data of services is, and the order to give up what is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
     spec::{
         ClaimScope, ClaimStanding, ClusterClaim, ClusterVolume, DataKind, DataState, DataSummary, NodeData, NodeState,
-        Service, WrittenData,
+        ProjectEvent, Service, WrittenData,
     },
 };
 use hoist_store::{RecordIndex, Tables};
+use tokio::sync::mpsc::Sender;
 
 use super::{ControlApi, ControlError, data_notices, services::is_visible_to_clients};
-use crate::{claims, placement::inventory};
+use crate::{claims, deletion_orders::DeletionOrder, placement::inventory};
 
 fn summary(tables: &Tables, record: &ClusterClaim, data: &WrittenData) -> DataSummary {
     let service = tables.services().named(&record.claim.owner.service_name);
@@ -95,6 +99,17 @@ impl ControlApi {
             }
             abandoned
         })
+    }
+
+    /// Lets nodes delete the anonymous volumes of these removed services, for as long as the order holds.
+    pub fn order_anonymous_deletion<'a>(
+        &self,
+        services: impl Iterator<Item = &'a ServiceId>,
+        client: Option<&Sender<ProjectEvent>>,
+    ) -> Arc<DeletionOrder> {
+        let order = self.inner.deletions.begin(client);
+        services.for_each(|id| order.add(id.as_str()));
+        order
     }
 
     /// Returns warnings about the data of a service that was just created or changed.

@@ -31,7 +31,9 @@ use crate::ProgressEvent;
 
 pub(crate) use label::label;
 use order::StartOrder;
-pub(crate) use outcome::{OperationProgress, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach};
+pub(crate) use outcome::{
+    OperationProgress, all_containers_gone, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach,
+};
 use removals::RemovalOutcome;
 pub(crate) use removals::RemovalReports;
 

@@ -89,6 +89,9 @@ pub enum VolumeStep {
     ReleaseAnonymous {
         services: Vec<ServiceId>,
         deletes: bool,
+        /// Whether the leader can be asked if the command still waits. Those before 0.6.1 would deny it.
+        #[serde(default)]
+        needs_confirmation: bool,
     },
     /// Makes a copy that has been replaced a plain volume with another name.
     SetAside {

@@ -5,6 +5,8 @@ use std::{
     process::{Child, Stdio},
 };
 
+use hoist_proto::spec::VolumeStep;
+
 use crate::support::{HOIST, shop::ShopLab, wait_until};
 
 /// Its first start writes its host name into both volumes. While `/slow` exists, it does not stop.
@@ -201,4 +203,42 @@ fn no_command_passes_over_an_anonymous_volume_that_it_cannot_delete() {
     assert!(shop.m1("compose rm -fsv 2>&1").ok().contains("to delete it: hoist down -v db"));
     shop.m1("down -v db").ok();
     assert_ne!(up(&shop, &file).anonymous, rows.anonymous);
+}
+
+#[test]
+fn an_anonymous_volume_without_a_container_is_deleted_only_while_the_command_waits() {
+    let shop = ShopLab::new(1, 1);
+    let file = YAML.replace("data:/named", "/named");
+    up(&shop, &file);
+    let service = shop.m1("service inspect --format {{.ID}} shop_db").ok();
+
+    shop.up(&file.replace("  db:", "  store:").replace("['/named', /anonymous]", "[]")).ok();
+    shop.m1("up -d --remove-orphans").ok();
+    let volumes = shop.at("w1", "volume ls -q").ok();
+    assert_eq!(volumes.lines().count(), 2);
+
+    // This is how the request of a command that has long failed reaches a node.
+    let step = VolumeStep::ReleaseAnonymous {
+        services: vec![service.trim().parse().unwrap()],
+        deletes: true,
+        needs_confirmation: true,
+    };
+    shop.write("step.json", &serde_json::to_string(&step).unwrap());
+    let host = shop.m1("context inspect --format {{.Endpoints.docker.Host}} lab-w1").ok();
+    let socket = host.trim().trim_start_matches("unix://");
+    let request = format!("curl -s --unix-socket {socket} --json @step.json http://hoist/hoist/v1/volumes/step");
+    assert!(shop.shell("w1", &request).ok().contains("no manager has confirmed"));
+
+    shop.write("compose.yaml", &file);
+    shop.signal_daemon("w1", "STOP");
+    let output = shop.m1("down -v db");
+    shop.signal_daemon("w1", "CONT");
+    assert!(output.fails(1).contains("node w1"));
+
+    shop.m1("service create -d --name probe --constraint node.hostname==w1 --init busybox sleep 1000").ok();
+    shop.wait_for("w1", "ps", "probe");
+    assert_eq!(shop.at("w1", "volume ls -q").ok(), volumes);
+
+    shop.m1("down -v db").ok();
+    assert_eq!(shop.at("w1", "volume ls -q").ok(), "");
 }

@@ -8,7 +8,9 @@ use std::{
 use crate::support::{
     disk::TestDisk,
     lab::TestLab,
+    lab_registry::{LabRegistry, REGISTRY},
     shop::{DATABASE_YAML, ShopLab},
+    wait_until,
 };
 
 const TASK_ERRORS: &str = "service ps --no-trunc --format {{.Error}} shop_db";
@@ -159,4 +161,29 @@ fn a_command_that_starts_nothing_does_not_give_up_a_renamed_directory() {
     shop.shell("m1", "mv data away; hoist up -d; hoist compose start").ok();
     assert!(shop.m1("restart shop-db-1").fails(1).contains("is missing"));
     assert_eq!(shop.rows(), rows);
+}
+
+#[test]
+fn a_deleted_directory_is_given_up_only_once_a_pull_has_brought_a_new_image() {
+    let flags = ["--managers", "1", "--workers", "0", "--no-swarm"];
+    let shop = ShopLab::in_lab(TestLab::with_config(&LabRegistry::daemon_config(), &flags));
+    let registry = LabRegistry::start(&shop);
+    // The registry's images have a file named `/data`.
+    let file = database_in("./db").replace("/data", "/db");
+    let with_image = |name: &str| file.replace("busybox", &format!("{REGISTRY}/{name}"));
+
+    registry.publish(&shop, "db", "1", 1);
+    shop.up(&with_image("db")).ok();
+    let rows = shop.path().join("db/rows");
+    assert!(wait_until(|| rows.exists()));
+    fs::remove_dir_all(shop.path().join("db")).unwrap();
+
+    shop.up(&with_image("mistyped")).fails(1);
+    shop.write("compose.yaml", &with_image("db"));
+    shop.m1("up -d --pull always").ok();
+    assert_eq!(shop.m1("compose data --format {{.State}}").ok(), "missing\n");
+
+    registry.publish(&shop, "db", "2", 1);
+    assert!(shop.m1("up -d --pull always 2>&1").ok().contains("starts without its data"));
+    assert!(wait_until(|| rows.exists()));
 }

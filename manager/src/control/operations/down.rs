@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::{down_volumes, lifecycle::chosen};
 use crate::control::{
     ControlApi, ControlError, EventStream,
-    watch::{OperationFailure, OperationProgress, ProgressWatcher, all_gone, out_of_reach},
+    watch::{OperationFailure, OperationProgress, ProgressWatcher, all_containers_gone, all_gone, out_of_reach},
 };
 use crate::{claims, deletion_orders::DeletionOrder, revisions, tasks::node_name};
 
@@ -54,7 +54,7 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
-        let order = self.inner.deletions.begin(events);
+        let order = self.inner.deletions.begin(Some(events));
         let outcome = self
             .inner
             .store
@@ -85,13 +85,14 @@ impl ControlApi {
             other => other?,
         };
 
+        watcher.watch_until(|tables, _| all_containers_gone(tables, &going.services)).await?;
+        self.remove_resources(&mut going, order, &mut watcher, events).await?;
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
         if options.volumes {
             let kept =
                 self.inner.store.view(|tables| down_volumes::unreachable_anonymous(tables, name, &options, &going));
             going.unfinished.extend(kept);
         }
-        self.remove_resources(&mut going, order, &mut watcher, events).await?;
 
         for image in &going.images {
             self.remove_image(image, events).await;

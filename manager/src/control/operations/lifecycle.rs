@@ -189,7 +189,7 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
-        let order = self.inner.deletions.begin(events);
+        let order = self.inner.deletions.begin(Some(events));
         let (going, running) = self
             .inner
             .store

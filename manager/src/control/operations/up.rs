@@ -11,7 +11,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, StoreError, Tx};
 use tokio::sync::mpsc;
 
-use super::lifecycle::chosen;
+use super::{lifecycle::chosen, prepare::PreparedUpRequest};
 use crate::control::{
     ControlApi, ControlError, EventStream, data_notices, devices,
     plan::{PreparedPlan, plan},
@@ -28,10 +28,8 @@ impl ControlApi {
     }
 
     /// Returns the mounts of the services of which `up` would start a container, or finds one that does not run.
-    #[hoist_toolbox::boxed]
-    pub async fn planned_mounts(&self, name: &str, request: UpRequest) -> Result<Vec<Mount>, ControlError> {
-        let prepared = self.prepare(name, request).await?;
-        let steps = self.preview(&prepared)?.plan.steps;
+    fn planned_mounts(&self, prepared: &PreparedUpRequest, plan: &Plan) -> Vec<Mount> {
+        let steps = &plan.steps;
         let changes =
             steps.iter().filter(|step| step.resource == ResourceKind::Container && step.action != PlanAction::Keep);
         let changed: BTreeSet<&String> = changes.filter_map(|step| step.service.as_ref()).collect();
@@ -39,7 +37,7 @@ impl ControlApi {
         let services = prepared.desired.services.iter();
         let starting =
             services.filter(|service| changed.contains(&service.key) || !self.is_running(&service.spec.name));
-        Ok(starting.flat_map(|service| &service.spec.task.container.mounts).cloned().collect())
+        starting.flat_map(|service| &service.spec.task.container.mounts).cloned().collect()
     }
 
     /// Returns whether the service with this name has containers that should run, and all of them do.
@@ -68,7 +66,12 @@ impl ControlApi {
         let mut prepared = self.prepare(name, request).await?;
         self.fetch(&mut prepared, events).await?;
         if self.inner.store.view(|tables| tables.claims().by(RecordIndex::Project, name).next().is_some()) {
-            self.check_data_of_successors(&self.preview(&prepared)?.writes.services).await?;
+            let preview = self.preview(&prepared)?;
+            let mounts = self.planned_mounts(&prepared, &preview.plan);
+            for notice in self.inner.images.accept_deleted_paths(name, mounts).await {
+                let _ = events.send(notice).await;
+            }
+            self.check_data_of_successors(&preview.writes.services).await?;
         }
 
         if prepared.options.remove_orphans {

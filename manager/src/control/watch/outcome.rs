@@ -318,6 +318,16 @@ pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> Opera
     }
 }
 
+/// Checks whether the containers of services that are being removed are gone. Their records go two commits later.
+pub(crate) fn all_containers_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> OperationProgress {
+    let mut remaining = services.iter().filter_map(|id| tables.services().get(id));
+    let is_empty = remaining.all(|service| {
+        service.spec.lifecycle == ServiceLifecycle::Removed
+            && tables.tasks_of(&service.id).all(|task| task.status.state == TaskState::Remove)
+    });
+    if is_empty { OperationProgress::Done } else { all_gone(tables, services) }
+}
+
 /// Explains why a container cannot be stopped or removed.
 fn failing(task: &Task) -> Option<String> {
     let error = task.status.error.as_ref()?;
