@@ -48,10 +48,13 @@ fn a_moving_volume_has_one_writable_copy_with_every_write() {
     assert!(seen.moves > 0 && seen.faults > 0, "{seen:?}");
 }
 
+/// In a short run, tasks rarely wait for the same event, so the order in which they wake does not show.
 #[test]
 fn same_seed_reproduces_the_run() {
     let [first, again, other] = thread::scope(|scope| {
-        [4, 4, 5].map(|seed| scope.spawn(move || run(&short(), seed).unwrap())).map(|run| run.join().unwrap())
+        [4, 4, 5]
+            .map(|seed| scope.spawn(move || run(&SimulationSetup::default(), seed).unwrap()))
+            .map(|run| run.join().unwrap())
     });
     assert_eq!(first, again);
     assert_ne!(first.fingerprint, other.fingerprint);
