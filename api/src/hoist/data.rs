@@ -220,9 +220,7 @@ pub(super) async fn release_anonymous_volumes(
         tracing::warn!(project, error, "anonymous volumes stay with their services");
     }
     match errors.first().filter(|_| deletes) {
-        Some(why) => {
-            Err(format!("anonymous volumes are kept: {why}; run \"hoist down -v SERVICE\" when the node answers again"))
-        }
+        Some(why) => Err(format!("anonymous volumes are kept: {why}; repeat the command when the node answers again")),
         None => Ok(()),
     }
 }

@@ -305,6 +305,8 @@ pub(crate) fn record_volume_nodes(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -
     if task.node.is_some() {
         return Ok(());
     }
+    adopt_filled_in(tx, task)?;
+
     let (mut known, mut new) = (Vec::new(), Vec::new());
     for NodeLocalVolume { name, record, template, .. } in stored(tx, task) {
         match record {
@@ -322,6 +324,25 @@ pub(crate) fn record_volume_nodes(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -
     new.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     new.dedup_by(|a, b| a.spec.name == b.spec.name);
     new.into_iter().try_for_each(|volume| tx.put(volume))
+}
+
+/// Gives a project the existing volumes that its templates name for a task, such as those that came back from the trash.
+fn adopt_filled_in(tx: &mut Tx<'_>, task: &Task) -> Result<(), StoreError> {
+    let adopt = |volume: NodeLocalVolume<'_>| {
+        let template = volume.template.filter(|template| !template.external)?;
+        let record = volume.record.filter(|record| record.noted)?;
+        Some(ClusterVolume {
+            spec: VolumeSpec { labels: template.spec.labels.clone(), ..record.spec.clone() },
+            project: template.project.clone(),
+            key: template.key.clone(),
+            external: false,
+            noted: false,
+            ..(**record).clone()
+        })
+    };
+
+    let adopted: Vec<ClusterVolume> = stored(tx, task).filter_map(adopt).collect();
+    adopted.into_iter().try_for_each(|volume| tx.put(volume))
 }
 
 /// Returns the record of a volume that a node creates for a task. If a project's template names it, it belongs to the

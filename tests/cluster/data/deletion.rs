@@ -242,3 +242,17 @@ fn an_anonymous_volume_without_a_container_is_deleted_only_while_the_command_wai
     shop.m1("down -v db").ok();
     assert_eq!(shop.at("w1", "volume ls -q").ok(), "");
 }
+
+#[test]
+fn a_volume_of_a_slot_that_was_brought_back_can_be_deleted_again() {
+    let shop = ShopLab::new(1, 1);
+    let file = YAML.replace("{data: {}}", "{data: {name: 'slot-{{.Task.Slot}}'}}");
+    let rows = up(&shop, &file);
+
+    down(&shop);
+    shop.m1("volume undelete slot-1").ok();
+    assert_eq!(up(&shop, &file).named, rows.named);
+
+    assert!(down(&shop).contains("slot-1  Removed"));
+    assert_ne!(up(&shop, &file).named, rows.named);
+}
