@@ -1,9 +1,9 @@
-//! Queries that the engine sends to the cluster before it creates or deletes data.
+//! Queries that the engine sends to the cluster before it creates, writes or deletes data.
 
 use std::{fmt, path::PathBuf};
 
 use futures_util::future::BoxFuture;
-use hoist_proto::spec::{ContainerSpec, ResourcesInUse};
+use hoist_proto::spec::{Claim, ContainerSpec, ResourcesInUse};
 
 /// Where else a named volume is.
 #[derive(Debug, Clone, Default)]
@@ -29,6 +29,9 @@ pub trait ClusterData: fmt::Debug + Send + Sync {
 
     /// Returns what services and jobs need, whether or not they have containers on this machine.
     fn in_use(&self) -> BoxFuture<'_, ResourcesInUse>;
+
+    /// Names the task that has taken the place of a service's container, if one is known to have.
+    fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<String>>;
 
     /// Returns whether another node is known to have an image.
     fn is_on_other_node(&self, image: &str) -> BoxFuture<'_, bool>;

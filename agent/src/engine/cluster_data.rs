@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use hoist_engine::{ClusterData, VolumeHolders};
 use hoist_proto::{
     label::{self, TASK_SERVICE},
-    spec::{ContainerSpec, DataKind, FileContent, Mount, ResourcesInUse, VolumeSpec},
-    wire::{FindBlobRequest, FindVolumeRequest, Inventory, ListInUseRequest},
+    spec::{Claim, ContainerSpec, DataKind, FileContent, Mount, ResourcesInUse, TaskState, VolumeSpec},
+    wire::{FindBlobRequest, FindSuccessorRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
 use hoist_volume::Volume;
@@ -90,6 +90,14 @@ impl EngineMachine {
         Ok(VolumeHolders { nodes: found.nodes, lost_with: Some(found.lost_with).filter(|node| !node.is_empty()) })
     }
 
+    fn has_wanted_task(&self, container_name: &str, claimant: &Claim) -> bool {
+        let known = self.inner.records.lock_state();
+        let mut tasks = known.assigned.tasks.values();
+        tasks.any(|task| {
+            task.service == claimant.service && task.name == container_name && task.desired <= TaskState::Running
+        })
+    }
+
     /// Returns the resources that this node's last assignments use, and all volumes of projects.
     fn assigned_in_use(&self) -> ResourcesInUse {
         let known = self.inner.records.lock_state();
@@ -140,6 +148,25 @@ impl ClusterData for EngineMachine {
                 let nodes = self.assigned_holders(&name);
                 if nodes.is_empty() { Err(why) } else { Ok(VolumeHolders { nodes, lost_with: None }) }
             })
+        })
+    }
+
+    fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            if self.has_wanted_task(name, claimant) {
+                return None;
+            }
+
+            // Without managers, a start by hand may be the only way to get a service back.
+            let (mut client, session_id) = self.inner.attachments.session().ok()?;
+            let request = FindSuccessorRequest {
+                session_id,
+                service_id: claimant.service.to_string(),
+                slot: claimant.owner.slot,
+                container_id: id.to_owned(),
+                container_name: name.to_owned(),
+            };
+            ask(client.find_successor(request)).await.ok()?.successor
         })
     }
 

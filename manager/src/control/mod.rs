@@ -50,6 +50,10 @@ pub use crate::{
     jobs::MAX_TASKS_PER_JOB,
 };
 
-pub use crate::{deletion_orders::DeletionOrder, routes::RouteSnapshot};
+pub use crate::{
+    deletion_orders::DeletionOrder,
+    routes::RouteSnapshot,
+    tasks::{SlotContainer, SlotHolders},
+};
 pub use backups::BackupStatus;
 pub use mover::{CopyPass, VolumeNodes, VolumeWorkError};

@@ -33,12 +33,12 @@ use hoist_proto::{
         AssignmentsMessage, AssignmentsRequest, AttachRequest, AttachResponse, ConfirmAssignmentsRequest,
         ConfirmAssignmentsResponse, ConfirmDeletionRequest, ConfirmDeletionResponse, DetachRequest, DetachResponse,
         FindBlobRequest, FindBlobResponse, FindImageRequest, FindImageResponse, FindNetworkRequest,
-        FindNetworkResponse, FindVolumeRequest, FindVolumeResponse, HeartbeatRequest, HeartbeatResponse,
-        KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest, ListInUseResponse, ProgressReport,
-        ProgressSummary, ReportBlobsRequest, ReportBlobsResponse, ReportClaimsRequest, ReportClaimsResponse,
-        ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest, ReportProxyResponse, RoutesMessage,
-        SessionMessage, SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
-        WaitForWithdrawalResponse, WatchRoutesRequest,
+        FindNetworkResponse, FindSuccessorRequest, FindSuccessorResponse, FindVolumeRequest, FindVolumeResponse,
+        HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest,
+        ListInUseResponse, ProgressReport, ProgressSummary, ReportBlobsRequest, ReportBlobsResponse,
+        ReportClaimsRequest, ReportClaimsResponse, ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest,
+        ReportProxyResponse, RoutesMessage, SessionMessage, SessionRequest, UpdateTaskStatusRequest,
+        UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse, WatchRoutesRequest,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -55,7 +55,7 @@ use crate::{
     leader::Leadership,
     placement::inventory::{self, InventoryOccasion},
     routes::RouteHub,
-    tasks::node_name,
+    tasks::{SlotContainer, SlotHolders, node_name},
 };
 use registration::NodeRegistration;
 use session::AgentSession;
@@ -330,6 +330,22 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         self.session_of(&request, &request.get_ref().session_id)?;
         let is_ordered = self.inner.deletions.is_ordered(&request.get_ref().record_id);
         Ok(Response::new(ConfirmDeletionResponse { is_ordered }))
+    }
+
+    async fn find_successor(&self, request: Request<FindSuccessorRequest>) -> GrpcResult<FindSuccessorResponse> {
+        let asked = request.get_ref();
+        let (_, node) = self.session_of(&request, &asked.session_id)?;
+        let service = asked.service_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        let container =
+            SlotContainer { id: &asked.container_id, name: &asked.container_name, node: &node, slot: asked.slot };
+
+        let successor = self.inner.store.view(|tables| {
+            SlotHolders::of(tables, &service).successor_of(container).map(|task| match &task.node {
+                Some(node) => format!("{} on node {}", task.name, node_name(tables, node)),
+                None => "a task that is waiting for a node".to_owned(),
+            })
+        });
+        Ok(Response::new(FindSuccessorResponse { successor }))
     }
 
     async fn update_task_status(

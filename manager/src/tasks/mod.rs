@@ -6,6 +6,7 @@
 
 mod definition;
 mod dependency;
+mod holders;
 mod lost;
 mod new;
 mod restart;
@@ -27,6 +28,7 @@ pub(crate) use dependency::{
     DependencyState, can_await_dependencies, dependency_state, has_stopped_dependency, is_surplus, may_start,
     started_with, stops_after_others, updated_dependency, waited_for,
 };
+pub use holders::{SlotContainer, SlotHolders};
 pub(crate) use lost::{
     PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
     orphan_tasks, predecessor, unreachable_hint,

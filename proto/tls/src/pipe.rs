@@ -93,6 +93,13 @@ mod tests {
             Err(Status::unimplemented("not here"))
         }
 
+        async fn find_successor(
+            &self,
+            _: Request<wire::FindSuccessorRequest>,
+        ) -> Result<Response<wire::FindSuccessorResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
+
         async fn update_task_status(
             &self,
             _: Request<UpdateTaskStatusRequest>,

@@ -8,6 +8,7 @@ mod deletion;
 mod disks;
 pub mod kinds;
 mod operations;
+mod replaced;
 mod undo;
 mod world;
 pub mod writers;

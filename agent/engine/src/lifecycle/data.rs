@@ -4,12 +4,12 @@ use std::{cmp::Reverse, path::PathBuf, sync::Arc};
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Claim, Mount, MountKind, OtherWriter},
+    spec::{Claim, DataKind, Mount, MountKind, OtherWriter},
 };
 use hoist_toolbox::blocking;
 use hoist_volume::PendingClaim;
 
-use crate::{Result, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
+use crate::{EngineError, Result, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
 
 /// Where other engines keep their volumes, beside the data root.
 const OTHER_ENGINES: [(&str, &str); 2] = [("Docker", "docker/volumes"), ("Podman", "containers/storage/volumes")];
@@ -28,7 +28,8 @@ impl ContainerRecord {
 }
 
 impl EngineInner {
-    /// Refuses to start a container without data that was written before, or beside a writer that is not listed.
+    /// Refuses to start a container without data that was written before, or beside its successor or a writer that is not
+    /// listed.
     pub(super) async fn check_data(&self, record: &ContainerRecord) -> Result<()> {
         let mounts = sources(record);
         let claimant = record.claimant();
@@ -36,10 +37,31 @@ impl EngineInner {
             return Ok(());
         }
 
-        if claimant.is_some() {
+        if let Some(claimant) = &claimant {
+            self.check_not_replaced(record, claimant).await?;
             self.check_unlisted_writers(&self.written_paths(&mounts))?;
         }
         self.check_claimed_data(claimant, mounts).await
+    }
+
+    async fn check_not_replaced(&self, record: &ContainerRecord, claimant: &Claim) -> Result<()> {
+        let Some(cluster) = self.cluster_data() else { return Ok(()) };
+        let Some(successor) = cluster.successor_of(record.id.as_str(), &record.name, claimant).await else {
+            return Ok(());
+        };
+
+        // Anonymous volumes that no other container has are this one's alone, and a user may want to dump them.
+        let written = self.intended_claim(record).await.map(|claim| claim.data).unwrap_or_default();
+        let is_anonymous = written.iter().all(|data| data.kind == DataKind::AnonymousVolume);
+        if written.is_empty() || is_anonymous && self.other_writers(record, &|_| false).is_empty() {
+            return Ok(());
+        }
+
+        Err(EngineError::Conflict(format!(
+            "container {} was replaced by {successor}, and both would write the data of service {}; \"hoist cp\" reads its \
+             files without starting it",
+            record.name, claimant.owner.service_name
+        )))
     }
 
     pub(crate) async fn check_claimed_data(&self, claimant: Option<Claim>, mounts: Vec<Mount>) -> Result<()> {

@@ -16,10 +16,11 @@ use axum::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future::join_all};
 use hoist_engine::{ContainerListOptions, ContainerStatus, HealthStatus};
+use hoist_manager::control::{SlotContainer, SlotHolders};
 use hoist_proto::{
     id::NodeId,
     label::{self, PROJECT},
-    spec::Node,
+    spec::{Claim, Node},
 };
 use hoist_toolbox::json;
 use serde::Deserialize;
@@ -62,6 +63,10 @@ pub async fn list(
             .containers
             .push(ContainerListEntry { exit_code, ..inspect::summary(&container, now, ApiVersion::NEWEST) });
     }
+    if let Some(own) = state.member.node() {
+        mark_replaced(&state, &mut listed.containers, &own);
+    }
+
     let Some((own, others)) = nodes(&state, &name, was_forwarded(&request)) else { return Ok(Json(listed)) };
     set_node_of_containers(&mut listed.containers, &own, false);
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
@@ -72,6 +77,7 @@ pub async fn list(
                 // Manually started containers can only be reached on their own node.
                 theirs.containers.retain(|container| container.labels.contains_key(label::TASK));
                 set_node_of_containers(&mut theirs.containers, node, true);
+                mark_replaced(&state, &mut theirs.containers, &node.id);
                 listed.containers.append(&mut theirs.containers);
             }
             Err(why) => {
@@ -118,6 +124,22 @@ fn nodes(state: &ApiState, project: &str, passed: bool) -> Option<(Node, Vec<Nod
 fn set_node_of_containers(containers: &mut [ContainerListEntry], node: &Node, elsewhere: bool) {
     for container in containers {
         (container.node, container.elsewhere) = (Some(node.display_name().to_owned()), elsewhere);
+    }
+}
+
+/// Marks those of a node's containers whose place another task has taken. Only managers know that.
+fn mark_replaced(state: &ApiState, containers: &mut [ContainerListEntry], node: &NodeId) {
+    let Some(control) = state.member.control() else { return };
+    let mut by_service = BTreeMap::new();
+
+    for container in containers {
+        let Some(Claim { service, owner, .. }) = Claim::of_container(&container.labels) else { continue };
+        let holders = by_service
+            .entry(service)
+            .or_insert_with_key(|service| control.store().view(|tables| SlotHolders::of(tables, service)));
+
+        let in_slot = SlotContainer { id: &container.id, name: container.name(), node, slot: owner.slot };
+        container.replaced = holders.successor_of(in_slot).is_some();
     }
 }
 

@@ -56,6 +56,9 @@ pub struct ContainerListEntry {
     /// In lists of a project in a cluster: whether the container is on another node than the one that responds.
     #[serde(skip_serializing_if = "is_false")]
     pub elsewhere: bool,
+    /// In lists of a project: whether another task has taken the container's place.
+    #[serde(skip_serializing_if = "is_false")]
+    pub replaced: bool,
 }
 
 /// The response to `GET /hoist/v1/projects/{name}/containers`.

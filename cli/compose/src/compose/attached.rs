@@ -231,7 +231,7 @@ async fn exit_code(
         return Ok(*code);
     }
     let services = [service.to_owned()];
-    let found = containers::list(context, &project.name, &services, ContainerSelection::All).await?;
+    let found = containers::list(context, &project.name, &services, ContainerSelection::Current).await?;
     found
         .first()
         .and_then(|container| container.exit_code)

@@ -12,6 +12,8 @@ pub use hoist_docker::dto::container::ContainerListEntry as Container;
 pub enum ContainerSelection {
     /// Running containers, except one-off ones.
     Running,
+    /// All containers, except one-off ones and those of replaced tasks.
+    Current,
     /// All containers, except one-off ones.
     All,
     /// All containers, including the one-off ones of `run`.
@@ -22,7 +24,7 @@ pub enum ContainerSelection {
 
 impl ContainerSelection {
     fn includes_stopped(self) -> bool {
-        matches!(self, Self::All | Self::WithOneOff)
+        matches!(self, Self::Current | Self::All | Self::WithOneOff)
     }
 
     fn includes_one_off(self) -> bool {
@@ -57,13 +59,14 @@ pub async fn list(
         is_managed(container)
             && (services.is_empty() || services.iter().any(|service| service == container.service()))
             && (which.includes_one_off() || !container.is_one_off())
+            && (which != ContainerSelection::Current || !container.replaced)
     });
     found.sort_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
     Ok(found)
 }
 
 /// Returns the container of a service that a command such as `exec` applies to: the one with this number, or the first.
-/// One-off containers come last.
+/// Replaced and one-off containers come last.
 ///
 /// # Errors
 /// Returns an error if the service has no such container.
@@ -77,7 +80,9 @@ pub async fn find_one(
     let services = [service.to_owned()];
     let found = list(context, project, &services, which).await?;
     let wanted = |container: &&Container| index.is_none_or(|index| index == 0 || container.number() == index);
-    if let Some(container) = found.iter().filter(wanted).min_by_key(|container| container.is_one_off()) {
+    if let Some(container) =
+        found.iter().filter(wanted).min_by_key(|container| (container.is_one_off(), container.replaced))
+    {
         return Ok(container.clone());
     }
     let state = if which.includes_stopped() { "has no container" } else { "is not running" };

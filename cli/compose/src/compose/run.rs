@@ -301,7 +301,7 @@ async fn bring_up_dependencies(
     up::apply(context, &args, "run", project, options).await?;
     for (name, dependency) in project.services.get(&flags.service).into_iter().flat_map(|service| &service.depends_on) {
         for container in
-            containers::list(context, &project.name, std::slice::from_ref(name), ContainerSelection::All).await?
+            containers::list(context, &project.name, std::slice::from_ref(name), ContainerSelection::Current).await?
         {
             match lifecycle::condition::wait_for(context, &container, dependency.condition).await {
                 Err(failure) if !dependency.required => context.printer.warn(failure.message),

@@ -112,7 +112,7 @@ async fn act(
         context.printer.say(format!(" Watching  {what} of service {} changed: rebuilding", rule.service.name));
         return rebuild(context, args, project, &rule.service.name, options).await;
     }
-    let found = containers::list(context, &project.name, &services, ContainerSelection::All).await?;
+    let found = containers::list(context, &project.name, &services, ContainerSelection::Current).await?;
     let (running, ended): (Vec<_>, Vec<_>) = found.into_iter().partition(Container::is_running);
     let (crashed, stopped): (Vec<_>, Vec<_>) = ended.into_iter().partition(has_crashed);
     let copies = action != WatchAction::Restart;

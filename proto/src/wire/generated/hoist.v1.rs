@@ -375,6 +375,25 @@ pub struct ConfirmDeletionResponse {
     pub is_ordered: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSuccessorRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub slot: u32,
+    #[prost(string, tag = "4")]
+    pub container_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub container_name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindSuccessorResponse {
+    /// The task and its node, for users.
+    #[prost(string, optional, tag = "1")]
+    pub successor: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignmentChange {
     #[prost(enumeration = "assignment_change::Action", tag = "1")]
     pub action: i32,
@@ -791,6 +810,31 @@ pub mod dispatcher_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "ConfirmDeletion"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns whether another task has taken the place of a container that a user wants to start.
+        pub async fn find_successor(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindSuccessorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindSuccessorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/FindSuccessor",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "FindSuccessor"));
             self.inner.unary(req, path, codec).await
         }
         /// Reports the states of tasks, in batches.
@@ -1231,6 +1275,14 @@ pub mod dispatcher_server {
             request: tonic::Request<super::ConfirmDeletionRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ConfirmDeletionResponse>,
+            tonic::Status,
+        >;
+        /// Returns whether another task has taken the place of a container that a user wants to start.
+        async fn find_successor(
+            &self,
+            request: tonic::Request<super::FindSuccessorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindSuccessorResponse>,
             tonic::Status,
         >;
         /// Reports the states of tasks, in batches.
@@ -1686,6 +1738,51 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfirmDeletionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/FindSuccessor" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindSuccessorSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::FindSuccessorRequest>
+                    for FindSuccessorSvc<T> {
+                        type Response = super::FindSuccessorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindSuccessorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::find_successor(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindSuccessorSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,10 +1,13 @@
-//! `hoist compose restart`. The containers remain, so only the engine is involved and not the control plane.
+//! `hoist compose restart`. The containers remain, so only the engine is involved, except for a cluster's stopped services.
 
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::ProgressBoard};
 use hoist_compose::model::DependencyCondition;
-use hoist_proto::{label::DEPENDS_ON, spec::ProjectEvent};
+use hoist_proto::{
+    label::DEPENDS_ON,
+    spec::{ProjectEvent, ServiceLifecycle, StartOptions},
+};
 
-use super::{condition::wait_for, print_containers, send_to_each};
+use super::{change, condition::wait_for, print_containers, send_to_each};
 use crate::compose::{
     args::{ProjectArgs, RestartArgs},
     containers::{Container, ContainerSelection},
@@ -20,9 +23,16 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
     if !services.is_empty() && !restart.no_deps {
         add_dependents(&restart_dependencies(context, &known).await?, &mut services);
     }
-    let found = known.own_containers(context, &services, ContainerSelection::All).await?;
+    let mut found = known.own_containers(context, &services, ContainerSelection::Current).await?;
     if args.dry_run {
         return print_containers(context, &found, "restart");
+    }
+
+    let stopped = stopped_in_cluster(context, &known.name, &found).await?;
+    if !stopped.is_empty() {
+        found.retain(|container| container.is_running() || !stopped.iter().any(|name| name == container.service()));
+        change(context, args, &known.name, "start", &StartOptions { services: stopped, ..StartOptions::default() })
+            .await?;
     }
 
     accept_deleted_paths(context, &known.name, &found).await;
@@ -30,6 +40,19 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
     let restarted = restart_in_order(context, &mut board, found, restart).await;
     board.finish();
     restarted.map(|()| Exit::OK)
+}
+
+/// Returns those of the containers' services that a cluster holds stopped. If they ran without its knowledge, the next `up`
+/// could start them a second time on another node.
+async fn stopped_in_cluster(context: &Context, name: &str, containers: &[Container]) -> Result<Vec<String>, Failure> {
+    if containers.iter().all(|container| container.node.is_none()) {
+        return Ok(Vec::new());
+    }
+
+    let services = project::records(context, name).await?.map(|records| records.services).unwrap_or_default();
+    let stopped = services.into_iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Stopped);
+    let names = stopped.filter_map(|service| Some(service.spec.compose?.service));
+    Ok(names.filter(|name| containers.iter().any(|container| container.service() == name)).collect())
 }
 
 /// Lets the containers start afresh on directories that a developer has deleted, as `stop` and `start` would.

@@ -1,0 +1,62 @@
+//! Tells the containers that fill a service's slots from those of replaced tasks, which stay only to be looked at.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use hoist_proto::{
+    id::{NodeId, ServiceId},
+    spec::{Task, TaskState},
+};
+use hoist_store::Tables;
+
+/// A container that was created for a slot.
+#[derive(Debug, Clone, Copy)]
+pub struct SlotContainer<'a> {
+    pub id: &'a str,
+    pub name: &'a str,
+    pub node: &'a NodeId,
+    pub slot: u32,
+}
+
+/// A slot's number, and its node if the service is global.
+type SlotKey = (u32, Option<NodeId>);
+
+fn slot_key(slot: u32, node: Option<&NodeId>) -> SlotKey {
+    (slot, node.filter(|_| slot == 0).cloned())
+}
+
+/// For each slot of a service, the tasks that should run; if there is none, the last one that had a container.
+#[derive(Debug)]
+pub struct SlotHolders(BTreeMap<SlotKey, Vec<Arc<Task>>>);
+
+impl SlotHolders {
+    pub fn of(tables: &Tables, service: &ServiceId) -> Self {
+        let is_wanted = |task: &Arc<Task>| task.desired <= TaskState::Running;
+
+        let mut slots: BTreeMap<SlotKey, Vec<Arc<Task>>> = BTreeMap::new();
+        for task in tables.tasks_of(service).filter(|task| is_wanted(task) || task.status.container_id.is_some()) {
+            slots.entry(slot_key(task.slot, task.node.as_ref())).or_default().push(task.clone());
+        }
+
+        for tasks in slots.values_mut() {
+            if tasks.iter().any(is_wanted) {
+                tasks.retain(is_wanted);
+            } else {
+                let last = tasks.drain(..).max_by_key(|task| (task.meta.created, task.meta.version));
+                tasks.extend(last);
+            }
+        }
+        Self(slots)
+    }
+
+    /// Returns the task that has taken a container's place, or is waiting for a node to do so.
+    pub fn successor_of(&self, container: SlotContainer<'_>) -> Option<&Arc<Task>> {
+        // A project's next task on the same node takes over the container with its name.
+        let has_container = |task: &Arc<Task>| {
+            task.status.container_id.as_deref() == Some(container.id)
+                || task.name == container.name && task.node.as_ref() == Some(container.node)
+        };
+
+        let holders = self.0.get(&slot_key(container.slot, Some(container.node)))?;
+        holders.first().filter(|_| !holders.iter().any(has_container))
+    }
+}
