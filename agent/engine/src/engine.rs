@@ -490,6 +490,22 @@ impl Engine {
         Ok(self.inner.inspect(&handle).await)
     }
 
+    /// Like [`inspect`](Self::inspect), but does not show the exit in the middle of a [`restart`](Self::restart).
+    ///
+    /// # Errors
+    /// `NoSuchContainer`.
+    #[hoist_toolbox::boxed]
+    pub async fn inspect_settled(&self, name: &str) -> Result<Container> {
+        let handle = self.inner.registry.find(name)?;
+        let container = self.inner.inspect(&handle).await;
+        if container.state.status.is_up() {
+            return Ok(container);
+        }
+
+        let _no_restart = handle.restart.lock().await;
+        Ok(self.inner.inspect(&handle).await)
+    }
+
     /// Returns the details of several containers, newest first.
     ///
     /// # Errors

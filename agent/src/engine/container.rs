@@ -59,7 +59,8 @@ impl Containers for EngineMachine {
     }
 
     async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
-        let found = self.inner.engine.inspect(id).await.ok()?;
+        // The managers would answer the exit during a restart with a second task.
+        let found = self.inner.engine.inspect_settled(id).await.ok()?;
         let status = status::from_container(&found, before);
         let unhealthy = if status.health == HealthState::Unhealthy { status::unhealthy(&found) } else { String::new() };
         let state = &found.state;

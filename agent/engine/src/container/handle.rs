@@ -26,6 +26,8 @@ pub(crate) struct ContainerHandle {
     /// The directory below the run root; created by each start.
     pub run_dir: PathBuf,
     pub op: tokio::sync::Mutex<()>,
+    /// Held during a restart, and locked after `op`.
+    pub restart: tokio::sync::Mutex<()>,
     cell: Mutex<ContainerCell>,
     /// Held from a change until it is written, so that the disk always has the latest state.
     disk: Mutex<StateUnwritten>,
@@ -81,6 +83,7 @@ impl ContainerHandle {
             dir,
             run_dir,
             op: tokio::sync::Mutex::new(()),
+            restart: tokio::sync::Mutex::new(()),
             cell: Mutex::new(ContainerCell {
                 record: Arc::new(record),
                 state: later,

@@ -184,6 +184,7 @@ impl EngineInner {
     pub(crate) async fn restart(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
         let _op = self.lock_to_stop(&handle, options.timeout).await?;
+        let _restart = handle.restart.lock().await;
         match handle.status() {
             status if status.is_up() => {
                 // What could not start again keeps running.
