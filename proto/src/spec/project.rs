@@ -169,6 +169,9 @@ pub struct StartOptions {
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inactive: Vec<String>,
+    /// Neither starts nor waits for other services that these depend on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_deps: bool,
     pub wait: bool,
     #[serde(with = "seconds")]
     pub wait_timeout: Option<Duration>,

@@ -48,5 +48,32 @@ fn the_failed_container_of_a_stack_does_not_start_beside_its_successor() {
     let new = running();
     assert!(shop.m1(&format!("start {old}")).fails(1).contains("was replaced by shop_db.1."));
     assert_eq!(running(), new);
-    assert_eq!(shop.m1("compose --dry-run restart 2>&1").ok().lines().count(), 1);
+
+    // Nor does a restart end the task.
+    let tasks = shop.m1("service ps -q shop_db").ok();
+    for _ in 0..5 {
+        shop.m1("compose restart").ok();
+    }
+    assert_eq!(running(), new);
+    assert_eq!(shop.m1("service ps -q shop_db").ok(), tasks);
+}
+
+#[test]
+fn a_restart_gives_a_stopped_service_to_the_managers_and_leaves_its_dependencies_alone() {
+    let shop = ShopLab::new(1, 1);
+    let web = "  web: {image: busybox, init: true, command: sleep 1000, depends_on: [db], deploy: {placement: {constraints: [node.role == manager]}}}";
+    shop.write("compose.yaml", &DATABASE_YAML.replace("  db:", &format!("{web}\n  db:")));
+
+    for script in ["hoist compose create", "hoist up -d; hoist compose stop"] {
+        shop.shell("m1", &format!("{script}; hoist compose restart web")).ok();
+        assert_eq!(shop.node_of("shop_web"), "m1", "{script}");
+        assert_eq!(shop.at("w1", "ps -q").ok(), "", "{script}");
+    }
+
+    let started = || shop.m1("inspect --format {{.State.StartedAt}} shop-web-1").ok();
+    let before = started();
+    shop.m1("node update --availability drain w1").ok();
+    assert!(shop.m1("compose restart").fails(1).contains("node w1"));
+    assert_ne!(started(), before);
+    assert!(shop.m1("compose restart db 2>&1").ok().contains("is not restarted"));
 }

@@ -192,6 +192,7 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
     // An orphan may be one of the file's services under its former name, with the same data.
     let left_alone = [known.inactive(), known.orphans(context).await?].concat();
     let options = StartOptions {
+        no_deps: false,
         services: start.services.clone(),
         inactive: left_alone,
         wait: start.wait,

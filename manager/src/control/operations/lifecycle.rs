@@ -120,10 +120,15 @@ impl ControlApi {
             .store
             .update(|tx| {
                 let mut services = chosen(tx, name, &options.services, &options.inactive)?;
-                add_dependencies(tx, &mut services);
+                if !options.no_deps {
+                    add_dependencies(tx, &mut services);
+                }
                 services.retain(|service| !is_prepared(tx, service));
                 for service in &services {
                     start(tx, service)?;
+                    if options.no_deps && waits_for_others(tx, service, &services) {
+                        tx.modify::<Service>(&service.id, |service| service.spec.start_alone = true)?;
+                    }
                 }
                 watcher.record_baseline(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
@@ -243,6 +248,14 @@ fn add_dependencies(tables: &Tables, services: &mut Vec<Arc<Service>>) {
             }
         }
     }
+}
+
+/// Returns whether a service would wait for one that is not `starting`.
+fn waits_for_others(tables: &Tables, service: &Service, starting: &[Arc<Service>]) -> bool {
+    service.spec.depends_on.iter().any(|dependency| {
+        starting.iter().all(|other| other.spec.name != dependency.service)
+            && tasks::dependency_state(tables, dependency) != tasks::DependencyState::Met
+    })
 }
 
 fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {

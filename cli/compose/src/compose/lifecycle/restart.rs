@@ -1,5 +1,7 @@
 //! `hoist compose restart`. The containers remain, so only the engine is involved, except for a cluster's stopped services.
 
+use std::collections::BTreeSet;
+
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::ProgressBoard};
 use hoist_compose::model::DependencyCondition;
 use hoist_proto::{
@@ -10,7 +12,7 @@ use hoist_proto::{
 use super::{change, condition::wait_for, print_containers, send_to_each};
 use crate::compose::{
     args::{ProjectArgs, RestartArgs},
-    containers::{Container, ContainerSelection},
+    containers::{Container, ContainerSelection, owner},
     project::{self, ResolvedProject},
 };
 
@@ -23,23 +25,46 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
     if !services.is_empty() && !restart.no_deps {
         add_dependents(&restart_dependencies(context, &known).await?, &mut services);
     }
-    let mut found = known.own_containers(context, &services, ContainerSelection::Current).await?;
+    let all = known.own_containers(context, &services, ContainerSelection::All).await?;
+    let mut found = without_replaced(context, all);
     if args.dry_run {
         return print_containers(context, &found, "restart");
     }
 
     let stopped = stopped_in_cluster(context, &known.name, &found).await?;
-    if !stopped.is_empty() {
-        found.retain(|container| container.is_running() || !stopped.iter().any(|name| name == container.service()));
-        change(context, args, &known.name, "start", &StartOptions { services: stopped, ..StartOptions::default() })
-            .await?;
-    }
+    found.retain(|container| container.is_running() || !stopped.iter().any(|name| name == owner(container)));
+    // A service that cannot start does not keep the others from being restarted.
+    let started = start_alone(context, args, &known.name, stopped).await;
 
     accept_deleted_paths(context, &known.name, &found).await;
     let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "restart");
     let restarted = restart_in_order(context, &mut board, found, restart).await;
     board.finish();
-    restarted.map(|()| Exit::OK)
+    started.and(restarted).map(|()| Exit::OK)
+}
+
+/// Leaves out the containers of replaced tasks, and warns of the replicas that have no other.
+fn without_replaced(context: &Context, all: Vec<Container>) -> Vec<Container> {
+    let (replaced, current): (Vec<_>, Vec<_>) = all.into_iter().partition(|container| container.replaced);
+    let replicas = |containers: &[Container]| -> BTreeSet<(String, u32)> {
+        containers.iter().map(|container| (container.service().to_owned(), container.number())).collect()
+    };
+
+    for (service, number) in replicas(&replaced).difference(&replicas(&current)) {
+        context.printer.warn(format!(
+            "replica {number} of service {service:?} is not restarted: its container was replaced, and the next one was not found"
+        ));
+    }
+    current
+}
+
+async fn start_alone(context: &Context, args: &ProjectArgs, name: &str, services: Vec<String>) -> Result<(), Failure> {
+    if services.is_empty() {
+        return Ok(());
+    }
+
+    let options = StartOptions { services, no_deps: true, ..StartOptions::default() };
+    change(context, args, name, "start", &options).await.map(drop)
 }
 
 /// Returns those of the containers' services that a cluster holds stopped. If they ran without its knowledge, the next `up`
@@ -50,9 +75,12 @@ async fn stopped_in_cluster(context: &Context, name: &str, containers: &[Contain
     }
 
     let services = project::records(context, name).await?.map(|records| records.services).unwrap_or_default();
-    let stopped = services.into_iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Stopped);
+    let stopped = services.into_iter().filter(|service| {
+        matches!(service.spec.lifecycle, ServiceLifecycle::Created | ServiceLifecycle::Stopped)
+            || service.spec.is_asleep()
+    });
     let names = stopped.filter_map(|service| Some(service.spec.compose?.service));
-    Ok(names.filter(|name| containers.iter().any(|container| container.service() == name)).collect())
+    Ok(names.filter(|name| containers.iter().any(|container| owner(container) == name)).collect())
 }
 
 /// Lets the containers start afresh on directories that a developer has deleted, as `stop` and `start` would.
