@@ -343,15 +343,6 @@ impl Machine for EngineMachine {
         for network in networks {
             self.inner.resources.drop_network(network).await;
         }
-        for volume in volumes {
-            if self.is_deletion_ordered(volume.id.as_str(), volume.removing).await {
-                self.inner.resources.drop_volume(volume, &self.inner.node).await;
-            } else if volume.removing && volume.nodes.contains(&self.inner.node) {
-                let why = "no manager has confirmed its deletion";
-                tracing::info!(volume = volume.spec.name, why, "keeping a volume");
-                let resource = format!("Volume {}", volume.spec.name);
-                self.inner.progress.publish_resource_state(&resource, "Kept", Some(why.to_owned()));
-            }
-        }
+        self.drop_volumes(volumes).await;
     }
 }

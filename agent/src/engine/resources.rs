@@ -14,7 +14,7 @@ use hoist_proto::{
     },
 };
 use hoist_toolbox::chain;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, RwLock};
 
 use crate::progress::ProgressPublisher;
 
@@ -30,8 +30,10 @@ pub(super) struct NodeResources {
 struct NodeResourcesInner {
     engine: Engine,
     progress: ProgressPublisher,
-    /// Held while a resource is created, so that concurrent tasks create a shared network only once.
+    /// Held while a network is created or removed, so that concurrent tasks create a shared one only once.
     making: Mutex<PendingRemovals>,
+    /// Deletions share it. A creation has it alone, so that it comes after them and is reported once.
+    volume_changes: RwLock<()>,
     /// Signals that a container was removed, so that its resources may be free now.
     freed: Notify,
 }
@@ -44,7 +46,13 @@ struct PendingRemovals {
 
 impl NodeResources {
     pub(super) fn new(engine: Engine, progress: ProgressPublisher) -> Self {
-        let inner = NodeResourcesInner { engine, progress, making: Mutex::default(), freed: Notify::new() };
+        let inner = NodeResourcesInner {
+            engine,
+            progress,
+            making: Mutex::default(),
+            volume_changes: RwLock::default(),
+            freed: Notify::new(),
+        };
         Self { inner: Arc::new(inner) }
     }
 
@@ -159,7 +167,7 @@ impl NodeResources {
 
     /// Ensures that the volume exists. The error is shown to users.
     pub(super) async fn ensure_volume(&self, record: &ClusterVolume) -> Result<(), String> {
-        let _in_order = self.inner.making.lock().await;
+        let _in_order = self.inner.volume_changes.write().await;
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
         let made = tokio::task::spawn_blocking(move || {
@@ -232,7 +240,7 @@ impl NodeResources {
         if record.external {
             return;
         }
-        let _in_order = self.inner.making.lock().await;
+        let _in_order = self.inner.volume_changes.read().await;
         let there = self.inner.engine.volumes().inspect(&record.spec.name);
         let is_foreign = there.is_ok_and(|there| there.labels.get(PROJECT) != record.project.as_ref());
         let resource = format!("Volume {}", record.spec.name);
