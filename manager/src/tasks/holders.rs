@@ -1,6 +1,9 @@
 //! Tells the containers that fill a service's slots from those of replaced tasks, which stay only to be looked at.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
@@ -24,9 +27,14 @@ fn slot_key(slot: u32, node: Option<&NodeId>) -> SlotKey {
     (slot, node.filter(|_| slot == 0).cloned())
 }
 
-/// For each slot of a service, the tasks that should run; if there is none, the last one that had a container.
+/// The tasks that fill the slots of one service.
 #[derive(Debug)]
-pub struct SlotHolders(BTreeMap<SlotKey, Vec<Arc<Task>>>);
+pub struct SlotHolders {
+    /// The tasks that should run; if there is none, the last one that had a container.
+    slots: BTreeMap<SlotKey, Vec<Arc<Task>>>,
+    /// The containers of all tasks. Others may only have copied a task's labels.
+    container_ids: BTreeSet<String>,
+}
 
 impl SlotHolders {
     pub fn of(tables: &Tables, service: &ServiceId) -> Self {
@@ -45,18 +53,24 @@ impl SlotHolders {
                 tasks.extend(last);
             }
         }
-        Self(slots)
+
+        let container_ids = tables.tasks_of(service).filter_map(|task| task.status.container_id.clone()).collect();
+        Self { slots, container_ids }
     }
 
     /// Returns the task that has taken a container's place, or is waiting for a node to do so.
     pub fn successor_of(&self, container: SlotContainer<'_>) -> Option<&Arc<Task>> {
+        if !self.container_ids.contains(container.id) {
+            return None;
+        }
+
         // A project's next task on the same node takes over the container with its name.
         let has_container = |task: &Arc<Task>| {
             task.status.container_id.as_deref() == Some(container.id)
                 || task.name == container.name && task.node.as_ref() == Some(container.node)
         };
 
-        let holders = self.0.get(&slot_key(container.slot, Some(container.node)))?;
+        let holders = self.slots.get(&slot_key(container.slot, Some(container.node)))?;
         holders.first().filter(|_| !holders.iter().any(has_container))
     }
 }

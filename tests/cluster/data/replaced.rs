@@ -49,7 +49,9 @@ fn the_failed_container_of_a_stack_does_not_start_beside_its_successor() {
     assert!(shop.m1(&format!("start {old}")).fails(1).contains("was replaced by shop_db.1."));
     assert_eq!(running(), new);
 
-    // Nor does a restart end the task.
+    shop.shell("m1", &format!("hoist commit {old} copy; hoist run --rm -v other:/other copy true")).ok();
+
+    // A restart does not end the task.
     let tasks = shop.m1("service ps -q shop_db").ok();
     for _ in 0..5 {
         shop.m1("compose restart").ok();
