@@ -79,3 +79,15 @@ fn a_restart_gives_a_stopped_service_to_the_managers_and_leaves_its_dependencies
     assert_ne!(started(), before);
     assert!(shop.m1("compose restart db 2>&1").ok().contains("is not restarted"));
 }
+
+#[test]
+fn a_stopped_project_restarts_although_its_migration_fails_the_second_time() {
+    let shop = ShopLab::new(1, 1);
+    let migration = "  migrate: {image: busybox, command: mkdir /once}";
+    let dependency = "    depends_on: {migrate: {condition: service_completed_successfully}}";
+    shop.up(&DATABASE_YAML.replace("  db:", &format!("{migration}\n  db:\n{dependency}"))).ok();
+    let rows = shop.rows();
+
+    shop.shell("m1", "hoist compose stop; hoist compose restart").ok();
+    assert_eq!(shop.rows(), rows);
+}

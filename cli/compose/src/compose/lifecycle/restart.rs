@@ -80,7 +80,14 @@ async fn stopped_in_cluster(context: &Context, name: &str, containers: &[Contain
             || service.spec.is_asleep()
     });
     let names = stopped.filter_map(|service| Some(service.spec.compose?.service));
-    Ok(names.filter(|name| containers.iter().any(|container| owner(container) == name)).collect())
+    let names: Vec<String> = names.filter(|name| containers.iter().any(|container| owner(container) == name)).collect();
+
+    // The managers would wait until such a dependency is healthy or has succeeded, which a restart must not require.
+    let is_stopped = |service: &str| names.iter().any(|name| name == service);
+    let mut needed = containers.iter().filter(|container| is_stopped(container.service())).flat_map(dependencies);
+    let may_block =
+        needed.any(|dependency| dependency.condition != "service_started" && is_stopped(dependency.service));
+    Ok(if may_block { Vec::new() } else { names })
 }
 
 /// Lets the containers start afresh on directories that a developer has deleted, as `stop` and `start` would.
