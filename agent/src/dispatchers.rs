@@ -35,6 +35,11 @@ pub trait Dispatchers: Send + Sync + 'static {
         String::new()
     }
 
+    /// Returns a number from the node's disk that grows while the node is in use; 0 if it has none.
+    fn disk_age(&self) -> u64 {
+        0
+    }
+
     /// Returns what the node reports about its certificate.
     fn tls(&self) -> Option<NodeTls>;
 

@@ -58,7 +58,7 @@ pub trait Machine: Containers {
         None
     }
 
-    /// Completes when a volume outside of projects has labels for moves or backups. Until then, a standalone machine reports
+    /// Completes when a volume has labels for moves or backups. Until then, a standalone machine reports
     /// no inventory.
     async fn wait_for_volume_settings(&self) {
         std::future::pending().await

@@ -100,6 +100,7 @@ async fn run_session(
         instance: caller.instance.to_string(),
         address: dispatchers.address(),
         inventory: inventory.clone(),
+        disk_age: dispatchers.disk_age(),
         former_ids: machine.former_ids(),
         claim_owners: serde_json::to_vec(&claim_owners).expect("owners have only strings and numbers"),
     };
@@ -135,7 +136,7 @@ async fn run_session(
     tokio::select! {
         biased;
         ended = alive => ended,
-        ended = heartbeats(client.clone(), &session, worker, dispatchers.has_others()) => ended,
+        ended = heartbeats(client.clone(), &session, worker, dispatchers) => ended,
         ended = assignments(client.clone(), &session, worker, &assigned) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
         ended = worker.inner.claims.send(client.clone(), &session, &**machine, &assigned) => ended,
@@ -193,12 +194,16 @@ async fn heartbeats(
     mut client: DispatcherClient<ManagerConnection>,
     session: &str,
     worker: &Worker,
-    has_others: bool,
+    dispatchers: &dyn Dispatchers,
 ) -> Status {
+    let has_others = dispatchers.has_others();
     let mut patience = SESSION_OPEN_TIMEOUT;
     loop {
-        let request =
-            HeartbeatRequest { session_id: session.to_owned(), uses: worker.inner.machine.device_uses().await };
+        let request = HeartbeatRequest {
+            session_id: session.to_owned(),
+            uses: worker.inner.machine.device_uses().await,
+            disk_age: dispatchers.disk_age(),
+        };
         match tokio::time::timeout(patience, client.heartbeat(request)).await {
             Ok(Ok(answer)) => {
                 let period = Duration::from_millis(answer.into_inner().period_millis);

@@ -29,5 +29,6 @@ pub(crate) fn task() -> Task {
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
+        is_recovered: false,
     }
 }

@@ -36,12 +36,12 @@ pub mod translate;
 pub mod version;
 mod visitors;
 
+pub use hoist_backup::NodeBackups;
 pub use hoist_docker::dto;
 
 pub use docker::auth;
 pub use docker::images::users as used_by;
 pub use docker::services::list::status as service_status;
-pub use hoist::backups::{back_up, end_interrupted_backup};
 pub use hoist::dashboard::DashboardControl;
 pub use hoist::data::{find_missing_data, measure_data};
 pub use hoist::deleted_paths::accept_for_up as accept_deleted_paths;

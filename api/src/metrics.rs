@@ -93,6 +93,8 @@ pub async fn text(state: &ApiState) -> Result<String, ApiError> {
         "The size of the build cache in bytes, excluding data shared with images",
         cache.iter().filter(|entry| !entry.shared).map(|entry| entry.size).sum::<u64>(),
     );
+    let panics = hoist_toolbox::loop_failures().values().map(|failure| u64::from(failure.count)).sum::<u64>();
+    page.one("hoist_loop_failures_total", "counter", "How often a background loop had to be restarted", panics);
     devices::write(&mut page, state).await?;
     backups::write(&mut page, state);
     routes::write(&mut page, state);

@@ -40,6 +40,7 @@ pub struct ApiStateParts {
     pub stop: CancellationToken,
     pub history: AuditHistory,
     pub volume_work: VolumeWork,
+    pub backups: hoist_backup::NodeBackups,
     pub input_meters: InputMeters,
     /// Set once the dashboard has been created, which needs this state itself.
     pub dashboard: OnceLock<Arc<dyn DashboardControl>>,

@@ -5,7 +5,7 @@
 //! - `autoscale` adjusts the number of replicas to their load.
 //! - `sleep` scales services without requests to zero, and back.
 //! - `certificates` obtains and renews the certificates of routed hosts.
-//! - `moves` takes volumes to other nodes, and `backups` keeps their schedules.
+//! - `moves` takes volumes to other nodes. The control plane's loops for backups run here too.
 //! - `checkpoints` copies volumes before an update with `undo_data`, and restores them if it fails.
 //! - `prefetch` downloads the images of jobs while they wait.
 //! - `sessions` gives interactive sessions their files when they start, and stops them when they are idle.
@@ -16,7 +16,6 @@
 #![forbid(unsafe_code)]
 
 mod autoscale;
-mod backups;
 mod certificates;
 mod checkpoints;
 mod follow;
@@ -30,6 +29,7 @@ use hoist_api::ApiState;
 use hoist_manager::control::ControlApi;
 use hoist_proto::{clock::Timestamp, protocol::Protocol, spec::Cluster};
 use hoist_store::{Record, RecordEvent, Tables, WatchWakeup};
+use hoist_toolbox::supervise;
 
 /// Runs the automatic tasks whenever this node leads, until the daemon stops.
 #[hoist_toolbox::boxed]
@@ -38,25 +38,27 @@ pub async fn run(state: ApiState) {
         loop {
             let (control, term) = state.member.next_term().await;
             let leader = Leader { state: state.clone(), control };
-            let tasks = async {
-                leader.wait_for(|cluster: &Cluster| cluster.protocol >= Protocol::RELEASES).await;
-                tokio::join!(
-                    notify::run(&leader),
-                    follow::run(&leader),
-                    autoscale::run(&leader),
-                    prefetch::run(&leader),
-                    sessions::run(&leader),
-                    sleep::run(&leader),
-                    certificates::run(&leader),
-                    moves::run(&leader),
-                    checkpoints::run(&leader),
-                    backups::run(&leader)
-                )
-            };
-            term.run_until_cancelled(tasks).await;
+            term.run_until_cancelled(lead(&leader)).await;
         }
     };
     state.stop.run_until_cancelled(terms).await;
+}
+
+async fn lead(leader: &Leader) {
+    leader.wait_for(|cluster: &Cluster| cluster.protocol >= Protocol::RELEASES).await;
+    tokio::join!(
+        supervise("notifications", || notify::run(leader)),
+        supervise("followed tags", || follow::run(leader)),
+        supervise("autoscaling", || autoscale::run(leader)),
+        supervise("prefetching", || prefetch::run(leader)),
+        supervise("sessions", || sessions::run(leader)),
+        supervise("sleep", || sleep::run(leader)),
+        supervise("certificates", || certificates::run(leader)),
+        supervise("moves", || moves::run(leader)),
+        supervise("undo_data", || checkpoints::run(leader)),
+        supervise("backup schedules", || leader.control.keep_backup_schedules()),
+        supervise("backup jobs", || leader.control.run_backup_jobs(&leader.state)),
+    );
 }
 
 /// This node while it leads.

@@ -38,6 +38,8 @@ pub fn routes(door: DashboardEndpoint) -> Router {
         .route("/routes", get(routes::list))
         .route("/backups", get(backups::list))
         .route("/backups/{volume}", post(backups::run))
+        .route("/backups/{service}/drill", post(backups::drill))
+        .route("/backups/{job}/cancel", post(backups::cancel))
         .route("/notifications", get(notifications::list))
         .route("/notifications/{name}", post(notifications::test))
         .route("/projects", get(projects::show))

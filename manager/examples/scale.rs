@@ -385,7 +385,7 @@ async fn agent(address: &str, place: &SimulatedNode, number: usize) -> Result<()
     loop {
         let message = tokio::select! {
             () = tokio::time::sleep_until(due) => {
-                let answer = client.heartbeat(HeartbeatRequest { session_id: id.clone(), uses: Vec::new() }).await?.into_inner();
+                let answer = client.heartbeat(HeartbeatRequest { session_id: id.clone(), ..Default::default() }).await?.into_inner();
                 due = tokio::time::Instant::now() + Duration::from_millis(answer.period_millis);
                 continue;
             },

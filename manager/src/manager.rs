@@ -346,6 +346,7 @@ async fn bootstrap(store: &Store, node: &NodeId, hostname: &str) -> Result<(), S
                     // A new cluster has no other manager that could run an older version.
                     protocol: store.supported_protocol(),
                     mesh_by_hand: false,
+                    generations: Vec::new(),
                 })?;
                 if tx.nodes().get(node).is_none() {
                     tx.put(own(node, hostname, store.supported_protocol()))?;

@@ -6,7 +6,7 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, TaskId},
     label,
-    spec::{Automation, ClusterClaim, ClusterVolume, Node, Service, Task, TaskState},
+    spec::{Automation, BackupJob, ClusterClaim, ClusterVolume, Node, Service, Task, TaskState},
 };
 use hoist_scheduler::{NoSuitableNode, SchedulerSnapshot, TaskPlacement};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
@@ -74,10 +74,10 @@ impl SchedulerLoopState {
                 // The data may be on other nodes now.
                 self.fresh.append(&mut self.followers);
                 roomier = true;
+            } else if event.of::<BackupJob>().is_some() {
+                self.fresh.append(&mut self.followers);
             } else if let Some((Some(before), Some(after))) = event.of::<Automation>() {
-                if (&before.moves, &before.checkpoints, &before.stopped_for_backup)
-                    != (&after.moves, &after.checkpoints, &after.stopped_for_backup)
-                {
+                if (&before.moves, &before.checkpoints) != (&after.moves, &after.checkpoints) {
                     self.fresh.append(&mut self.followers);
                 }
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {

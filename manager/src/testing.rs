@@ -52,6 +52,7 @@ impl TestControlPlane {
                     pki: None,
                     protocol: hoist_proto::protocol::Protocol::NEWEST,
                     mesh_by_hand: false,
+                    generations: Vec::new(),
                 })?;
                 (1..=nodes).try_for_each(|number| tx.put(node(number)))?;
                 Ok::<_, StoreError>(())

@@ -175,6 +175,7 @@ impl Dispatchers for Remotes {
             trust: credentials.roots_pem(),
             issuer: identity.issuer.clone(),
             issuer_key: identity.issuer_key.clone(),
+            generation: 0,
         })
     }
 

@@ -210,6 +210,12 @@ id_type!(
     /// The managers' record of a claim.
     ClaimId, "claim", "25 digits and lower-case letters", Base36);
 id_type!(
+    /// A backup, restore, drill or check.
+    BackupJobId, "backup job", "25 digits and lower-case letters", Base36);
+id_type!(
+    /// The record of how such jobs have ended.
+    BackupReportId, "backup report", "25 digits and lower-case letters", Base36);
+id_type!(
     /// A queued, running or finished job.
     JobId, "job", "25 digits and lower-case letters", Base36);
 id_type!(

@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(13);
+    pub const NEWEST: Self = Self(14);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -52,6 +52,11 @@ impl Protocol {
     pub const SESSIONS: Self = Self(12);
     /// The first version in which the managers store claims. Nodes with an older version report none.
     pub const CLAIMS: Self = Self(13);
+    /// The first version whose nodes take the steps of backup jobs. Of nodes with an older version, only named volumes
+    /// are backed up, one by one.
+    pub const BACKUP_JOBS: Self = Self(14);
+    /// The first version in which certificates have the cluster's generation. Nodes with an older version ignore it.
+    pub const GENERATIONS: Self = Self(14);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -110,7 +115,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 13"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 14"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

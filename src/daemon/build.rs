@@ -121,6 +121,7 @@ pub async fn build(
     let builds = BuildApiState::open(&roots.data.join("build-contexts"), Arc::new(engine.clone()))
         .map_err(DaemonError::part("cannot open the build directory"))?;
     let state = ApiState::new(ApiStateParts {
+        backups: hoist_api::NodeBackups::open(engine.clone(), &roots.data).await,
         engine,
         proxy,
         builds,

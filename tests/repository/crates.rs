@@ -29,7 +29,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-image", &["hoist-proto", "hoist-oci"]),
     ("hoist-network", &["hoist-proto"]),
     ("hoist-proxy", &["hoist-proto", "hoist-link", "hoist-network", "hoist-runtime"]),
-    ("hoist-backup", &["hoist-proto"]),
+    ("hoist-backup", &["hoist-proto", "hoist-engine", "hoist-volume"]),
     ("hoist-volume", &["hoist-proto"]),
     ("hoist-build", &["hoist-proto", "hoist-oci"]),
     ("hoist-device", &["hoist-proto", "hoist-choice"]),

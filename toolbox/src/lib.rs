@@ -21,6 +21,7 @@ mod boolean;
 mod bytes;
 mod causes;
 mod comma_list;
+pub mod damage;
 mod disk_reservation;
 pub mod ids;
 pub mod instance;
@@ -32,6 +33,7 @@ mod percent;
 mod replace;
 pub mod shared_fs;
 pub mod suggest;
+mod supervisor;
 mod system_dirs;
 pub mod text_file;
 pub mod tls;
@@ -61,6 +63,7 @@ pub use hoist_macros::source_commit;
 pub use path_match::path_match;
 pub use percent::{URL_UNRESERVED, percent_encode};
 pub use replace::{AtomicWrite, remove_temporaries};
+pub use supervisor::{LoopFailure, loop_failures, supervise};
 pub use system_dirs::SYSTEM_DIRS;
 
 /// Returns the machine's name.

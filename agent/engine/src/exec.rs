@@ -53,7 +53,7 @@ impl EngineInner {
         if std::mem::replace(&mut exec.live().started, true) {
             return Err(EngineError::Conflict(format!("exec {id} has already been started")));
         }
-        let started = RunningExec::start_with(self, &handle, &exec.spec, size, false).await;
+        let started = RunningExec::start_with(self, &handle, &exec.spec, size, exec.spec.is_contained).await;
         let run = match started {
             Ok(run) => run,
             Err(error) => {

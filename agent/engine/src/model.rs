@@ -320,6 +320,8 @@ pub struct AttachOptions {
 /// An additional process for a running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecSpec {
+    /// Whether all processes that it has started are terminated when it exits.
+    pub is_contained: bool,
     pub command: Vec<String>,
     pub env: Vec<String>,
     pub user: Option<String>,

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use hoist_engine::{ClusterData, VolumeHolders};
 use hoist_proto::{
-    label::{self, TASK_SERVICE},
+    label::TASK_SERVICE,
     spec::{Claim, ContainerSpec, DataKind, FileContent, Mount, ResourcesInUse, TaskState, VolumeSpec},
     wire::{FindBlobRequest, FindSuccessorRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
@@ -36,9 +36,7 @@ impl EngineMachine {
     pub(super) async fn has_volume_settings(&self) -> bool {
         let store = self.inner.engine.volumes().clone();
         let mut labels = blocking(move || store.list()).await.into_iter().map(|volume| volume.labels);
-        labels.any(|labels| {
-            !labels.contains_key(label::PROJECT) && labels.keys().any(|label| VolumeSpec::is_setting(label))
-        })
+        labels.any(|labels| labels.keys().any(|label| VolumeSpec::is_setting(label)))
     }
 
     pub(super) async fn take_inventory(&self) -> Inventory {

@@ -160,7 +160,7 @@ impl EngineMachine {
                 },
             };
             match (event.kind, event.action.as_ref()) {
-                ("volume", "create" | "destroy") => self.inner.volumes_changed.notify_one(),
+                ("volume", "create" | "destroy" | "update") => self.inner.volumes_changed.notify_one(),
                 ("image", _) => {
                     [&self.inner.may_collect, &self.inner.blobs_changed].into_iter().for_each(Notify::notify_one)
                 }

@@ -94,6 +94,18 @@ pub enum Error {
     /// A step of a move does not find what the one before it has left.
     #[error("the move was given up, or the daemon was restarted")]
     MoveLost,
+    /// Some of the data of a restore is in place, and some is not.
+    #[error(
+        "the restore of {name} is not complete; if it has failed, restart the daemon to complete it, or first remove {} \
+         to use the files as they are",
+        journal.display()
+    )]
+    Restoring {
+        /// The volume or the path.
+        name: String,
+        /// The file that says so.
+        journal: std::path::PathBuf,
+    },
     /// A copy does not fit on the disk.
     #[error("volume {name} needs {needed}, but only {available} is free in the data root")]
     NoSpace {

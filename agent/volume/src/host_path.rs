@@ -1,4 +1,4 @@
-//! Examines the paths of the host that services write to. Nothing is ever written there: they belong to users.
+//! Examines the paths of the host that services write to. They belong to users, so only a restore writes there.
 
 use std::{
     os::unix::fs::MetadataExt,

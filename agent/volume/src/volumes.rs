@@ -5,17 +5,19 @@ mod claims;
 mod deletion;
 mod import;
 mod moves;
+mod restores;
 mod staging;
 mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::clock::{Clock, SystemClock};
 use hoist_proto::id::ContainerId;
-use hoist_proto::spec::VolumeSpec;
+use hoist_proto::label;
+use hoist_proto::spec::{BackupPolicy, VolumeMove, VolumeSpec};
 use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -26,6 +28,7 @@ use crate::model::{Volume, VolumeRecord};
 use crate::{Error, InitialVolumeCopy, local};
 
 pub use claims::{Absence, PendingClaim};
+pub use import::ReservedSpace;
 pub use staging::StagingDirectory;
 
 const VOLUME_RECORD_FILE: &str = "volume.json";
@@ -47,7 +50,9 @@ struct VolumeStoreInner {
     root: PathBuf,
     entries: Mutex<BTreeMap<String, VolumeEntry>>,
     moves: Mutex<moves::MovesInProgress>,
+    restores: restores::RestoresInProgress,
     ledger: Ledger,
+    reserved_bytes: AtomicU64,
     keeps_deleted: AtomicBool,
     trash_filled: Notify,
     /// The bytes of the deleted volumes that have been measured, by id.
@@ -89,10 +94,6 @@ impl VolumeStore {
             let dir = dir?;
             let (Ok(name), true) = (dir.file_name().into_string(), dir.file_type()?.is_dir()) else { continue };
             if name.starts_with('.') {
-                // Either its removal or copy was interrupted, or it is not ours, such as a file server's `.snapshot`.
-                if name.ends_with(REMOVED_SUFFIX) || name.ends_with(INCOMING_SUFFIX) {
-                    deletion::erase(&dir.path())?;
-                }
                 continue;
             }
             let Some(volume) = load(&root, &name) else {
@@ -108,12 +109,17 @@ impl VolumeStore {
             root,
             entries: Mutex::new(entries),
             moves: Mutex::default(),
+            restores: restores::RestoresInProgress::default(),
             ledger: Ledger::open(data_root),
+            reserved_bytes: AtomicU64::new(0),
             keeps_deleted: AtomicBool::new(true),
             trash_filled: Notify::new(),
             trash_sizes: Mutex::default(),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        let store = Self { inner: Arc::new(inner) };
+        store.complete_interrupted_restores()?;
+        store.remove_leftovers()?;
+        Ok(store)
     }
 
     /// Reads a volume from the disk again.
@@ -149,6 +155,10 @@ impl VolumeStore {
         }
         local::validate(&spec.driver_options)?;
         let anonymous = spec.name.is_empty();
+        // Services must go on mounting a volume that an earlier release has accepted.
+        if self.inspect(&spec.name).is_err() {
+            check_settings(&spec.labels, &spec.driver_options)?;
+        }
         let name = if anonymous { ContainerId::random().to_string() } else { valid_name(&spec.name)?.to_owned() };
         let mut entries = self.entries();
         if let Some(entry) = entries.get(&name) {
@@ -177,6 +187,33 @@ impl VolumeStore {
         let seen = entry.seen();
         entries.insert(name, entry);
         Ok(seen)
+    }
+
+    /// Gives a volume those of the labels that say how it is moved and backed up, in place of its own. Returns whether
+    /// that has changed anything.
+    ///
+    /// # Errors
+    /// Fails if they are invalid, or could have no effect.
+    pub fn change_settings(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<bool, Error> {
+        let mut entries = self.entries();
+        let entry = entries.get_mut(name).ok_or_else(|| Error::NotFound(name.into()))?;
+        check_settings(labels, &entry.volume.options)?;
+
+        let mut spec = VolumeSpec { labels: entry.volume.labels.clone(), ..VolumeSpec::default() };
+        spec.take_settings(labels);
+        if spec.labels == entry.volume.labels {
+            return Ok(false);
+        }
+        if let Some(project) = spec.labels.get(label::PROJECT) {
+            return Err(Error::Invalid(format!(
+                "volume {name} belongs to project {project}; set x-hoist-backup or x-hoist-move in its file"
+            )));
+        }
+
+        let changed = Volume { labels: spec.labels, ..entry.volume.clone() };
+        write(&self.inner.root.join(name), &changed)?;
+        entry.volume = changed;
+        Ok(true)
     }
 
     /// Returns one volume.
@@ -372,6 +409,20 @@ fn new_volume(name: String, spec: VolumeSpec) -> Volume {
         mountpoint: PathBuf::new(),
         users: Vec::new(),
     }
+}
+
+/// Refuses a schedule that would never run.
+fn check_settings(labels: &BTreeMap<String, String>, options: &BTreeMap<String, String>) -> Result<(), Error> {
+    let invalid = |why: String| Error::Invalid(format!("invalid labels {}*: {why}", BackupPolicy::LABEL_PREFIX));
+    VolumeMove::is_on_drain(labels).map_err(|error| Error::Invalid(error.to_string()))?;
+
+    let policy = BackupPolicy::of_labels(labels).map_err(invalid)?;
+    if policy.to.is_some() && !options.is_empty() {
+        return Err(invalid(
+            "a volume with driver options cannot be backed up, as Hoist does not store its files".into(),
+        ));
+    }
+    Ok(())
 }
 
 fn valid_name(name: &str) -> Result<&str, Error> {

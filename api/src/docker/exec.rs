@@ -46,6 +46,7 @@ pub fn spec(body: ExecBody) -> Result<ExecSpec, ApiError> {
     }
     DetachKeys::parse(&body.detach_keys)?;
     Ok(ExecSpec {
+        is_contained: false,
         command,
         env: body.env,
         user: Some(body.user).filter(|user| !user.is_empty()),

@@ -133,10 +133,21 @@ pub async fn info(
             .await
             .into_iter()
             .chain(devices.warnings)
+            .chain(loop_warnings())
+            .chain(hoist_toolbox::damage::reports())
             .chain(state.engine.lost_socket_warning(&containers))
             .chain(state.engine.selinux_warning().map(str::to_owned))
             .collect(),
     }))
+}
+
+fn loop_warnings() -> impl Iterator<Item = String> {
+    hoist_toolbox::loop_failures().into_iter().map(|(name, failure)| {
+        format!(
+            "the background loop {name:?} has failed and was restarted ({} in all): {}; please report this bug",
+            failure.count, failure.message
+        )
+    })
 }
 
 fn runtime_info(runtime: OciRuntime) -> RuntimeInfo {

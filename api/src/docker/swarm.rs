@@ -135,6 +135,7 @@ fn blank() -> hoist_proto::spec::Cluster {
         pki: None,
         protocol: hoist_proto::protocol::Protocol::default(),
         mesh_by_hand: false,
+        generations: Vec::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use axum::{
 };
 use hoist_engine::{EventActor, NewVolume};
 use hoist_proto::label;
-use hoist_proto::spec::{BackupPolicy, ClaimHolders, DeletionCause, VolumeMove, VolumeSpec};
+use hoist_proto::spec::{ClaimHolders, DeletionCause, VolumeSpec};
 use hoist_volume::{PruneOptions, Volume, VolumeStore};
 
 use crate::{
@@ -67,9 +67,6 @@ pub async fn create(
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request("cluster volumes are not supported"));
     }
-    VolumeMove::is_on_drain(&body.labels).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    BackupPolicy::of_labels(&body.labels)
-        .map_err(|why| ApiError::bad_request(format!("invalid labels {}*: {why}", BackupPolicy::LABEL_PREFIX)))?;
     // Compose creates a project's volumes implicitly.
     let is_implicit = body.labels.contains_key(label::PROJECT);
     if is_implicit
@@ -81,14 +78,19 @@ pub async fn create(
     let spec =
         VolumeSpec { name: body.name, driver: body.driver, driver_options: body.driver_opts, labels: body.labels };
     let name = spec.name.clone();
-    let (existed, volume) = with_volumes(&state, move |volumes| {
-        let existed = !name.is_empty() && volumes.inspect(&name).is_ok();
+    let has_settings = !is_implicit && spec.labels.keys().any(|label| VolumeSpec::is_setting(label));
+    let (action, volume) = with_volumes(&state, move |volumes| {
+        let action = match volumes.inspect(&name) {
+            Ok(_) if has_settings => volumes.change_settings(&name, &spec.labels)?.then_some("update"),
+            Ok(_) => None,
+            Err(_) => Some("create"),
+        };
         let volume = if is_implicit { volumes.ensure(spec)? } else { volumes.create(spec)? };
-        Ok((existed, volume))
+        Ok((action, volume))
     })
     .await?;
-    if !existed {
-        publish(&state, "create", &volume.name, BTreeMap::from([("driver".to_owned(), volume.driver.clone())]));
+    if let Some(action) = action {
+        publish(&state, action, &volume.name, BTreeMap::from([("driver".to_owned(), volume.driver.clone())]));
     }
     Ok((StatusCode::CREATED, Json(show(&volume))))
 }

@@ -140,7 +140,7 @@ pub async fn undelete(
         let step = VolumeStep::Undelete { id: volume.id, new_name: new_name.clone() };
         ask_node::<String>(&state, &node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
         if !is_anonymous {
-            control.note_restored_volume(&name, &node.id, 0).await?;
+            control.note_undeleted_volume(&name, &node.id).await?;
         }
     }
     if is_anonymous {

@@ -21,6 +21,7 @@
 //! - [`run`] and [`exec`]: run a container or a process over one connection, where Docker's clients need several
 //!   requests.
 
+pub mod backup_targets;
 pub mod backups;
 pub mod build;
 pub mod connect;
@@ -49,7 +50,6 @@ mod session;
 pub mod sessions;
 pub mod snapshot;
 pub mod volume_archives;
-mod volume_copies;
 pub mod volume_moves;
 pub mod volume_steps;
 pub mod volumes;

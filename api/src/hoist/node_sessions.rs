@@ -12,7 +12,10 @@ use hoist_image::archive::{ArchiveOptions, archive};
 use hoist_proto::spec::{Node, SessionActivity, SessionQuery, SessionReading, SessionSpec};
 use tokio_util::io::SyncIoBridge;
 
-use super::{node_reports::is_own, volume_copies::failure, volume_steps::body_of};
+use super::{
+    node_reports::is_own,
+    volume_steps::{body_of, failure},
+};
 use crate::{ApiState, body::JsonBody, docker::images::reader, error::ApiError, params::QueryParams, proxy::fetch};
 
 const QUERY_PATH: &str = "/hoist/v1/node/sessions";

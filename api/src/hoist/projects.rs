@@ -48,6 +48,7 @@ impl From<ControlError> for ApiError {
             | ControlError::NoSuchSession(_)
             | ControlError::NoSuchNetwork(_)
             | ControlError::NoSuchNode(_)
+            | ControlError::NoSuchBackup(_)
             | ControlError::NoSuchFile { .. } => StatusCode::NOT_FOUND,
             ControlError::Forbidden(_) => StatusCode::FORBIDDEN,
             ControlError::Invalid(_)
@@ -59,7 +60,9 @@ impl From<ControlError> for ApiError {
             ControlError::Store(StoreError::Propose(ProposeError::NotLeader { .. } | ProposeError::Dropped)) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
-            ControlError::Store(_) | ControlError::Pki(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            ControlError::Store(_) | ControlError::Pki(_) | ControlError::UnreadableTargets(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         Self::from_error(status, &error)
     }

@@ -14,21 +14,26 @@ use hoist_image::{
     unpack::{UnpackOptions, unpack},
 };
 use hoist_toolbox::{blocking, chain};
+use hoist_volume::CopyProgress;
 use tokio_util::io::SyncIoBridge;
 
 use super::{
-    volume_copies::{consistent_copy, failure},
-    volume_steps::body_of,
+    node_reports::is_own,
+    volume_steps::{body_of, failure},
 };
 use crate::{ApiState, docker::images::reader, error::ApiError};
 
 /// `GET`: a volume that is in use is exported as it was at one moment.
 pub async fn export(With(state): With<ApiState>, Path(name): Path<String>) -> Result<impl IntoResponse, ApiError> {
-    let volume = state.engine.volumes().inspect_stored(&name)?;
+    let found = state.engine.volumes().inspect_stored(&name);
+    let holder = state.member.control().filter(|_| found.is_err()).and_then(|control| control.node_of_volume(&name));
+    if let Some(node) = holder.filter(|node| !is_own(&state, node)) {
+        return Err(ApiError::not_found(format!("volume {name} is on node {}; export it there", node.display_name())));
+    }
+
+    let volume = found?;
     let is_in_use = !state.engine.volumes().running_users(&name).is_empty();
-    let staging = if is_in_use { Some(consistent_copy(&state, &name).await) } else { None };
-    state.volume_work.forget(&name);
-    let staging = staging.transpose()?;
+    let staging = if is_in_use { Some(state.backups.copy_volume(&name).await.map_err(failure)?) } else { None };
     let body = body_of(move |stream| {
         let root = fs_err::File::open(staging.as_ref().map_or(volume.mountpoint, |staging| staging.data()))
             .map_err(failure)?;
@@ -55,10 +60,16 @@ pub async fn import(With(state): With<ApiState>, Path(name): Path<String>, body:
         let plain = hoist_image::decompress(BufReader::new(stream)).map_err(failure)?;
         let invalid = |why: String| ApiError::bad_request(format!("cannot import volume {name}: {why}"));
         let unpacked = unpack(root.file().as_fd(), BufReader::new(plain), &UnpackOptions::default());
-        if unpacked.map_err(|error| invalid(chain(&error)))?.entries == 0 {
+        let unpacked = unpacked.map_err(|error| invalid(chain(&error)))?;
+        if unpacked.entries == 0 {
             return Err(invalid("the archive is empty".into()));
         }
-        Ok(store.install(&staging, &name, false, 0).map(drop)?)
+        if !unpacked.has_end_marker {
+            return Err(invalid("the archive is cut off: it lacks the zeros with which tar ends one".into()));
+        }
+
+        hoist_volume::dig_holes(&staging.data(), &CopyProgress::default()).map_err(failure)?;
+        Ok(store.install(&staging, &name)?)
     })
     .await
 }

@@ -8,36 +8,31 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use hoist_proto::spec::{MovePhase, NodeState, VolumeEvent, VolumeProgress};
+use hoist_proto::spec::{VolumeEvent, VolumeProgress};
 
 use crate::{ApiState, error::ApiError, params::QueryParams};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-const STORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Streams the progress of work, and then its outcome. The work goes on if the client disconnects.
-pub(super) fn with_progress<P>(
+/// Streams the progress of stored work, and then its outcome.
+pub(super) fn with_progress(
     state: &ApiState,
-    warnings: Vec<String>,
-    work: impl Future<Output = Result<String, String>> + Send + 'static,
-    progress: impl Fn() -> P + Send + 'static,
-) -> Response
-where
-    P: Future<Output = Option<VolumeProgress>> + Send,
-{
-    let mut work = state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(work));
+    outcome: impl Future<Output = VolumeEvent> + Send + 'static,
+    progress: impl Fn() -> Option<VolumeProgress> + Send + 'static,
+) -> Response {
+    let mut outcome = Box::pin(state.stop.clone().run_until_cancelled_owned(outcome));
     let line = |event: VolumeEvent| serde_json::to_string(&event).map(|line| line + "\n");
+
     let lines = async_stream::stream! {
-        let outcome = loop {
-            if let Ok(outcome) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
-                break outcome.ok().flatten().unwrap_or_else(|| Err("the daemon has stopped".into()));
+        loop {
+            if let Ok(last) = tokio::time::timeout(PROGRESS_INTERVAL, &mut outcome).await {
+                yield line(last.unwrap_or_else(|| VolumeEvent::Error { message: "the daemon has stopped".into() }));
+                break;
             }
-            let asked = progress();
-            if let Some(progress) = asked.await {
+            if let Some(progress) = progress() {
                 yield line(VolumeEvent::Progress(progress));
             }
-        };
-        yield line(outcome.map_or_else(|message| VolumeEvent::Error { message }, |message| VolumeEvent::Done { message, warnings }));
+        }
     };
     ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }
@@ -48,33 +43,20 @@ pub async fn start(
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<Response, ApiError> {
-    let (control, node) = (
-        state.control()?,
-        params.text("node").ok_or_else(|| ApiError::bad_request("missing parameter: node"))?.to_owned(),
-    );
+    let control = state.control()?;
+    let node = params.text("node").ok_or_else(|| ApiError::bad_request("missing parameter: node"))?.to_owned();
     let name = control.full_volume_name(&name);
     let id = control.request_move(&name, &node).await?;
-    let (watched, shown) = (id.clone(), state.clone());
+
+    let watched = id.clone();
     let outcome = async move {
-        loop {
-            let automation = control.store().view(|tables| tables.automation().cloned()).ok_or("the move is gone")?;
-            let moving = automation.moves.get(&watched);
-            let is_source_up = || {
-                moving.is_some_and(|moving| {
-                    control.node(moving.from.as_str()).is_ok_and(|node| node.status.state != NodeState::Down)
-                })
-            };
-            // The last phases only wait for the source, which may be down for long.
-            if moving.is_none_or(|moving| {
-                matches!(moving.phase, MovePhase::Finishing | MovePhase::Reverting) && !is_source_up()
-            }) {
-                return match automation.failed_moves.get(&name) {
-                    Some(failure) => Err(format!("volume {name} stays where it was: {}", failure.why)),
-                    None => Ok(format!("Moved to {node}")),
-                };
+        match control.wait_for_move(&watched, &name).await {
+            Some(failure) => {
+                VolumeEvent::Error { message: format!("volume {name} stays where it was: {}", failure.why) }
             }
-            tokio::time::sleep(STORE_POLL_INTERVAL).await;
+            None => VolumeEvent::Done { message: format!("Moved to {node}"), warnings: Vec::new() },
         }
     };
-    Ok(with_progress(&state, Vec::new(), outcome, move || std::future::ready(shown.volume_work.progress(&id))))
+    let shown = state.clone();
+    Ok(with_progress(&state, outcome, move || shown.volume_work.progress(&id)))
 }

@@ -4,7 +4,6 @@ use std::{
     collections::HashMap,
     io::{self, BufReader, BufWriter},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use axum::{
@@ -19,13 +18,13 @@ use hoist_proto::{
     label,
     spec::{Node, NodeState, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
 };
+use hoist_store::Tables;
 use hoist_toolbox::{chain, json};
-use hoist_volume::StagingDirectory;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
-use super::{data, deleted_volumes, node_reports::is_own, volume_copies};
+use super::{data, deleted_volumes, node_reports::is_own};
 use crate::{
     ApiState,
     body::JsonBody,
@@ -36,17 +35,12 @@ use crate::{
 };
 
 const STREAM_BUFFER_BYTES: usize = 256 << 10;
-const NODE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What this daemon is doing with volumes.
+/// The progress of the moves that this daemon leads.
 #[derive(Debug, Default)]
 pub struct VolumeWork {
-    /// By the name of a volume, or the id of a move.
+    /// By the id of a move.
     progress: Mutex<HashMap<String, VolumeProgress>>,
-    /// Held by the leader while restic writes to a target, because removing old backups needs it alone.
-    pub(super) restic: tokio::sync::Mutex<()>,
-    /// The copy that was made while a volume's services were stopped, with the volume's name.
-    pub(super) staged: tokio::sync::Mutex<Option<(String, StagingDirectory)>>,
 }
 
 impl VolumeWork {
@@ -65,6 +59,10 @@ impl VolumeWork {
     pub fn forget(&self, key: &str) {
         self.all().remove(key);
     }
+}
+
+pub(super) fn failure(error: impl std::error::Error + 'static) -> ApiError {
+    ApiError::internal(chain(&error))
 }
 
 fn request_failed(node: &Node, error: &NodeRequestError) -> VolumeStepError {
@@ -115,25 +113,18 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
         VolumeStep::EndCheckpoint { id, volumes, restores } => {
             with_volumes(&state, move |store| store.end_checkpoint(&id, &volumes, restores)).await.map(value)?
         }
-        VolumeStep::Stage { volume } => {
-            let copy = volume_copies::consistent_copy(&state, &volume).await;
-            state.volume_work.forget(&volume);
-            if let Some((_, earlier)) = state.volume_work.staged.lock().await.replace((volume, copy?)) {
-                volume_copies::discard(earlier).await;
-            }
-            Json::default()
-        }
+        VolumeStep::Stage { volume } => state.backups.stage_volume(volume).await.map(value).map_err(failure)?,
         VolumeStep::Backup { volume, target, policy } => {
-            let stored = volume_copies::back_up(&state, &volume, &target, &policy).await;
-            state.volume_work.forget(&volume);
-            value(stored?)
+            state.backups.back_up_volume(volume, target, policy.mode).await.map(value).map_err(failure)?
         }
-        VolumeStep::Restore { volume, target, snapshot, may_replace, generation } => {
-            let replaced = volume_copies::restore(&state, &volume, &target, &snapshot, may_replace, generation).await;
-            state.volume_work.forget(&volume);
-            value(replaced?)
-        }
-        VolumeStep::Progress { volume } => value(state.volume_work.progress(&volume)),
+        VolumeStep::Restore { volume, target, snapshot, may_replace, generation } => state
+            .backups
+            .restore_volume(volume, target, snapshot, may_replace, generation)
+            .await
+            .map(value)
+            .map_err(failure)?,
+        VolumeStep::Progress { .. } => Json::default(),
+        VolumeStep::BackupJob(request) => Json(state.backups.take(*request).await.map_err(failure)?),
         VolumeStep::HasRestic => value(hoist_backup::is_installed().await),
         VolumeStep::MeasureData { sources } => {
             with_volumes(&state, move |store| Ok(store.measure_claimed(&sources))).await.map(value)?
@@ -224,25 +215,25 @@ pub async fn receive(
 }
 
 fn find_node(state: &ApiState, id: &NodeId) -> Result<Node, VolumeStepError> {
-    let found = state.member.control().and_then(|control| control.node(id.as_str()).ok());
-    found.ok_or_else(|| VolumeStepError::Refused {
-        node: id.short().to_owned(),
-        why: "it is no longer in the cluster".into(),
-    })
+    let node = id.short().to_owned();
+    let Some(control) = state.member.control() else {
+        return Err(VolumeStepError::NoAnswer { node, why: "this manager is stopping".into() });
+    };
+    control
+        .node(id.as_str())
+        .map_err(|_| VolumeStepError::Refused { node, why: "it is no longer in the cluster".into() })
 }
 
 /// Returns when a node is down or gone, because a request to it would wait for a long time.
-async fn lost(state: &ApiState, id: &NodeId) -> VolumeStepError {
-    loop {
-        tokio::time::sleep(NODE_CHECK_INTERVAL).await;
-        match find_node(state, id) {
-            Ok(node) if node.status.state == NodeState::Down && !is_own(state, &node) => {
-                return request_failed(&node, &NodeRequestError::NotReady);
-            }
-            Ok(_) => {}
-            Err(error) => return error,
-        }
+async fn lost(state: &ApiState, node: &Node) -> VolumeStepError {
+    let is_other = !is_own(state, node);
+    let is_lost = |tables: &Tables| {
+        tables.nodes().get(&node.id).is_none_or(|now| is_other && now.status.state == NodeState::Down)
+    };
+    if let Some(control) = state.member.control() {
+        control.store().wait_for(|tables| is_lost(tables).then_some(())).await;
     }
+    find_node(state, &node.id).err().unwrap_or_else(|| request_failed(node, &NodeRequestError::NotReady))
 }
 
 /// Makes any node take a step.
@@ -262,7 +253,7 @@ pub async fn take_step<T: DeserializeOwned>(
     }
     tokio::select! {
         answer = fetch::post(state, &node, "/hoist/v1/volumes/step", &wanted) => answer.map_err(|error| request_failed(&node, &error)),
-        error = lost(state, &node.id) => Err(error),
+        error = lost(state, &node) => Err(error),
     }
 }
 
@@ -303,7 +294,7 @@ pub async fn copy_pass(
     };
     tokio::select! {
         copied = copying => copied,
-        error = lost(state, from) => Err(error),
-        error = lost(state, to) => Err(error),
+        error = lost(state, &source) => Err(error),
+        error = lost(state, &target) => Err(error),
     }
 }

@@ -16,15 +16,21 @@ pub enum BackupCommand {
         #[command(subcommand)]
         command: TargetCommand,
     },
-    /// Back a volume up now
+    /// Back up a volume, a service or a project now
     Run(BackupRunArgs),
     /// List backups
     #[command(visible_alias = "list")]
     Ls(BackupLsArgs),
     /// Read and verify all data of targets
     Check(BackupCheckArgs),
-    /// Restore a volume
+    /// Restore a volume, a service or a project
     Restore(BackupRestoreArgs),
+    /// Start a service on a copy of its backup, apart from all else
+    Drill(BackupDrillArgs),
+    /// List the backups, restores, drills and checks in progress
+    Ps(BackupPsArgs),
+    /// Cancel backups, restores, drills or checks
+    Cancel(BackupCancelArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -34,6 +40,8 @@ pub enum TargetCommand {
     /// List targets
     #[command(visible_alias = "list")]
     Ls(TargetLsArgs),
+    /// Print the key of a target
+    Key(TargetKeyArgs),
     /// Forget targets and their keys; the backups stay
     #[command(visible_alias = "remove")]
     Rm(TargetRmArgs),
@@ -69,21 +77,34 @@ pub struct TargetLsArgs {
 pub struct TargetRmArgs {
     #[arg(value_name = "NAME", required = true)]
     pub names: Vec<String>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub force: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist backup target key offsite >offsite.key")]
+pub struct TargetKeyArgs {
+    pub name: String,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist backup run shop_data")]
 pub struct BackupRunArgs {
+    /// A volume, a service or a project
     pub volume: String,
-    /// Target [default: the volume's own, or the only one]
+    /// Target [default: that of the policy, or the only one]
     #[arg(long, value_name = "NAME")]
     pub to: Option<String>,
+    /// Take it as good although it is empty or has shrunk sharply
+    #[arg(long)]
+    pub accept: bool,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist backup ls shop_data")]
 pub struct BackupLsArgs {
-    /// Show only the backups of this volume
+    /// Show only the backups of this volume, service or project
     pub volume: Option<String>,
     /// Show only the backups in this target
     #[arg(long, value_name = "NAME")]
@@ -106,6 +127,7 @@ pub struct BackupCheckArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist backup restore shop_data --at 24h --as yesterday")]
 pub struct BackupRestoreArgs {
+    /// A volume, a service, a project, or the id of a backup
     pub volume: String,
     /// Take the last backup before this time or age
     #[arg(long, value_name = "TIME")]
@@ -116,7 +138,49 @@ pub struct BackupRestoreArgs {
     /// Search only this target
     #[arg(long, value_name = "NAME")]
     pub from: Option<String>,
-    /// Node for a volume that does not exist [default: the leader]
+    /// Node for data that no running node has [default: the leader]
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
+    /// Take a backup that this cluster has made, as "backup ls" names it
+    #[arg(long, value_name = "ID")]
+    pub origin: Option<String>,
+    /// Leave out what the volume's services have written elsewhere
+    #[arg(long)]
+    pub only: bool,
+    /// Keep the files that can be read from a damaged backup
+    #[arg(long, requires = "name")]
+    pub salvage: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist backup drill shop_db --command 'psql -c \"table orders limit 1\"'")]
+pub struct BackupDrillArgs {
+    pub service: String,
+    /// Shell command that must succeed [default: the health check]
+    #[arg(long, value_name = "COMMAND")]
+    pub command: Option<String>,
+    /// How long the container may take for that [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = hoist_proto::unit::parse_duration)]
+    pub timeout: Option<std::time::Duration>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist backup ps --all")]
+pub struct BackupPsArgs {
+    /// Also show the last 100 that have ended
+    #[arg(short, long)]
+    pub all: bool,
+    #[command(flatten)]
+    pub format: ListFormat,
+    /// Show ids only
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist backup cancel shop_data")]
+pub struct BackupCancelArgs {
+    /// Ids or subjects, as "backup ps" shows them
+    #[arg(value_name = "NAME", required = true)]
+    pub names: Vec<String>,
 }

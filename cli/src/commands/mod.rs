@@ -283,9 +283,17 @@ async fn on_swarm(cx: &Context, command: SwarmCommand) -> CommandResult {
     match command {
         C::Ca(args) => swarm::ca::run(cx, args).await,
         C::Init(args) => swarm::init::run(cx, args).await,
-        C::Join(args) => swarm::join::run(cx, args).await,
+        C::Join(args) => {
+            volume::backup_target::confirm_forgetting_all(cx, false).await?;
+            swarm::join::run(cx, args).await
+        }
         C::JoinToken(args) => swarm::token::run(cx, args).await,
-        C::Leave(args) => swarm::leave::run(cx, args).await,
+        C::Leave(args) => {
+            if args.force {
+                volume::backup_target::confirm_forgetting_all(cx, true).await?;
+            }
+            swarm::leave::run(cx, args).await
+        }
         C::Snapshot { command: SnapshotCommand::Save(args) } => swarm::snapshot::save(cx, args).await,
         C::Snapshot { command: SnapshotCommand::Restore(args) } => swarm::snapshot::restore(cx, args).await,
         C::Unlock => swarm::unlock::run(cx).await,

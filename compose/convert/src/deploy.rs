@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hoist_compose::model::{self, Deploy, Service};
+use hoist_compose::model::{self, Deploy, Project, Service, hoist_keys};
 use hoist_proto::spec::{
     Constraint, EndpointMode, ExclusiveTasks, FailureAction, Placement, PlacementStrategy, RebalancePolicy,
     RestartCondition, ServiceMode, ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
@@ -11,11 +11,19 @@ use hoist_proto::spec::{
 use super::ConversionErrors;
 
 /// Returns the labels of the service itself, not of its containers. Docker's clients recognise a stack by the last one.
-pub(super) fn labels(project: &str, service: &Service) -> BTreeMap<String, String> {
+pub(super) fn labels(
+    project: &Project,
+    service: &Service,
+    problems: &mut ConversionErrors,
+) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<String, String> =
         service.deploy.as_ref().map(|deploy| super::pairs::pairs(&deploy.labels)).unwrap_or_default();
-    labels.insert(hoist_proto::label::STACK.into(), project.to_owned());
-    labels
+    labels.insert(hoist_proto::label::STACK.into(), project.name.clone());
+
+    let own = service.extensions.get(hoist_keys::BACKUP);
+    let with_policy =
+        hoist_keys::service_labels(&service.name, labels, own, project.extensions.get(hoist_keys::BACKUP));
+    with_policy.map_err(|error| problems.add(&service.name, error.to_string())).unwrap_or_default()
 }
 
 pub(super) fn mode(service: &Service, replicas: u32, problems: &mut ConversionErrors) -> ServiceMode {

@@ -197,7 +197,7 @@ fn one_service(
     let scaling = problems.read_key(service, hoist_keys::SCALE, hoist_keys::scaling).unwrap_or_default();
     let spec = ServiceSpec {
         name: service_name(&project.name, &service.name),
-        labels: deploy::labels(&project.name, service),
+        labels: deploy::labels(project, service, problems),
         compose: Some(ComposeOrigin {
             project: project.name.clone(),
             service: service.name.clone(),

@@ -34,9 +34,9 @@ pub(super) fn volume(
         volume.extensions.get(hoist_keys::BACKUP),
     );
     let own = own.map_err(|error| problems.of_project(format!("volume {key:?}: {error}"))).unwrap_or_default();
-    let is_directory = volume.driver_opts.is_empty() && !volume.external && !volume.name.contains("{{");
+    let is_directory = volume.driver_opts.is_empty() && !volume.name.contains("{{");
     if !is_directory && own.keys().any(|label| hoist_keys::is_volume_setting(label)) {
-        problems.of_project(format!("volume {key:?}: it cannot be moved or backed up by a setting, because it is external, or has driver_opts or a template in its name"));
+        problems.of_project(format!("volume {key:?}: it cannot be moved or backed up by a setting, because it has driver_opts or a template in its name; x-hoist-backup on its service covers templates and bound directories"));
     }
     let mut definition = volume.clone();
     definition.labels.retain(|label, _| !hoist_keys::is_volume_setting(label));

@@ -9,8 +9,8 @@ use crate::model::hoist_keys::{
 };
 
 const PREFIX: &str = "x-hoist";
-const PROJECT_KEYS: [&str; 3] = [AS_ME, CONTEXT, SEND];
-const SERVICE_KEYS: [&str; 8] = [AS_ME, JOB, PROBE, QUEUE, ROUTE, SCALE, SEND, UPDATE];
+const PROJECT_KEYS: [&str; 4] = [AS_ME, BACKUP, CONTEXT, SEND];
+const SERVICE_KEYS: [&str; 9] = [AS_ME, BACKUP, JOB, PROBE, QUEUE, ROUTE, SCALE, SEND, UPDATE];
 
 const VOLUME_KEYS: [&str; 2] = [BACKUP, MOVE];
 
@@ -18,6 +18,12 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
     // The top level is also where users define anchors, under any name.
     for (key, value) in own_keys(tree).filter(|(key, _)| !SERVICE_KEYS.contains(key) || PROJECT_KEYS.contains(key)) {
         let checked = match key {
+            BACKUP if !hoist_keys::is_project_policy(&value.to_json()) => {
+                report
+                    .warn(Some(value.key), format!("{BACKUP} has no effect here without \"to\", the name of a target"));
+                Ok(())
+            }
+            BACKUP => check_backup(&value.to_json()),
             CONTEXT => hoist_keys::context(&value.to_json()).map(drop),
             SEND => hoist_keys::send(&value.to_json()).map(drop),
             _ => Ok(()),
@@ -53,6 +59,7 @@ fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Re
     let value = value.to_json();
     let is_replicated = service.at(["deploy", "mode"]).and_then(Node::as_str).is_none_or(|mode| mode == "replicated");
     match key {
+        BACKUP => check_backup(&value),
         PROBE => hoist_keys::probes(&value).map(drop),
         QUEUE => {
             hoist_keys::queue(&value)?;
@@ -89,6 +96,10 @@ fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Re
     }
 }
 
+fn check_backup(policy: &serde_json::Value) -> Result<(), KeyError> {
+    hoist_keys::service_labels("", Default::default(), Some(policy), None).map(drop)
+}
+
 fn entries(node: Option<&Node>) -> impl Iterator<Item = (&str, &Node)> {
     node.and_then(Node::as_map).into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
@@ -104,9 +115,7 @@ fn warn_if_unknown(key: &str, value: &Node, known: &[&str], report: &mut LoadRep
     let all = || SERVICE_KEYS.into_iter().chain(PROJECT_KEYS).chain(VOLUME_KEYS);
     let hint = match nearest(key, all()) {
         Some(CONTEXT) if key == CONTEXT => "; it belongs at the top level".to_owned(),
-        Some(same @ (BACKUP | MOVE)) if same == key => {
-            "; it belongs directly below a volume at the top level".to_owned()
-        }
+        Some(MOVE) if key == MOVE => "; it belongs directly below a volume at the top level".to_owned(),
         Some(same) if same == key => "; it belongs directly below a service".to_owned(),
         Some(other) => format!("; did you mean {other:?}?"),
         None => String::new(),
@@ -146,6 +155,8 @@ mod tests {
             "x-hoist-queue: {partition: day, priority: -3, project: vision}",
             "x-hoist-queue: {}",
             "x-hoist-route: [a.example, {host: b.example, path: /api, port: 9000, protocol: h2c, tls: local}]",
+            "x-hoist-backup: {to: offsite, exclude: [/cache], dump: {command: pg_dumpall}, drill: {cron: '@weekly'}}",
+            "x-hoist-backup: false",
             "x-other: 1",
         ] {
             assert_eq!(diagnostics(line), "", "{line}");
@@ -175,6 +186,9 @@ mod tests {
             ("x-hoist-update: {tags: newest}", "expected versions"),
             ("x-hoist-update: {cron: daily at four}", "x-hoist-update.cron"),
             ("x-hoist-update: {undo_data: always}", "expected true or false"),
+            ("x-hoist-backup: true", "expected a mapping"),
+            ("x-hoist-backup: {to: offsite, exclude: ./cache}", "where a mount is in the container"),
+            ("x-hoist-backup: {to: offsite, drill: {timeout: soon}}", "expected a duration"),
             ("x-hoist-send: maybe", "expected true or false"),
         ] {
             let found = diagnostics(line);

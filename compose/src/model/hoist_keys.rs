@@ -15,7 +15,7 @@ mod route;
 mod volume;
 
 pub use route::{route_secrets, routes};
-pub use volume::{is_volume_setting, volume_labels};
+pub use volume::{is_project_policy, is_volume_setting, service_labels, volume_labels};
 
 pub const AS_ME: &str = "x-hoist-as-me";
 pub const BACKUP: &str = "x-hoist-backup";

@@ -144,7 +144,7 @@ impl Project {
         hashed.depends_on.clear();
         hashed.profiles.clear();
         hashed.develop = None;
-        let outside_containers = [hoist_keys::ROUTE, hoist_keys::SCALE, hoist_keys::UPDATE];
+        let outside_containers = [hoist_keys::BACKUP, hoist_keys::ROUTE, hoist_keys::SCALE, hoist_keys::UPDATE];
         let extensions = std::iter::once(&mut hashed.extensions)
             .chain(hashed.deploy.iter_mut().map(|deploy| &mut deploy.extensions))
             .chain(hashed.healthcheck.iter_mut().map(|check| &mut check.extensions))

@@ -152,9 +152,10 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
             });
         }
     }
-    for status in control.backup_statuses() {
+    let backups = control.backup_statuses();
+    for status in [backups.data, backups.drills, backups.targets].concat() {
         if let Some((state, why)) = status.problem {
-            let (name, path, state) = (format!("backup of {}", status.volume), "/backups".into(), state.into());
+            let (name, path, state) = (status.title, "/backups".into(), state.into());
             problems.push(AttentionItem { tone: StatusTone::Bad, name, path, state, why, ..AttentionItem::default() });
         }
     }

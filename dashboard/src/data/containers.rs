@@ -439,6 +439,7 @@ mod tests {
             replaces: None,
             rejected_on: Vec::new(),
             is_on_trial: false,
+            is_recovered: false,
         }
     }
 

@@ -209,7 +209,7 @@ pub async fn data(
     hoist_api::measure_data(&app.state, &mut all).await;
 
     let title = format!("{name}: data");
-    let about = "Everything that the project's services have written to. Backups take named volumes.";
+    let about = "Everything that the project's services have written to.";
     let table = project_data::table(&name, &all, app.state.now()).plain();
     let body = render(&FilteredListPage { title: &title, about, choices: Vec::new(), table });
     app.page(&session, &PageContent { title, menu: "/projects", body, is_still: true, ..PageContent::default() })

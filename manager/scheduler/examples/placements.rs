@@ -81,6 +81,7 @@ fn task(service: &ServiceId, spread: bool) -> Task {
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
+        is_recovered: false,
     }
 }
 

@@ -61,6 +61,7 @@ fn task(service: &ServiceId) -> Task {
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
+        is_recovered: false,
     }
 }
 

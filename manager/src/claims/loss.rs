@@ -33,7 +33,7 @@ impl fmt::Display for LostData {
         }
 
         let source = data.short_source();
-        if data.kind == DataKind::Volume {
+        if data.kind != DataKind::Disk {
             write!(f, "; or restore it: hoist backup restore {source}")?;
         }
         write!(f, "; or start empty: hoist volume forget {source})")

@@ -24,7 +24,7 @@ fn of_owner<'a>(tables: &'a Tables, owner: &ClaimOwner) -> Vec<&'a Arc<ClusterCl
     tables.claims().by(RecordIndex::Name, &owner.to_string()).collect()
 }
 
-fn on_node<'a>(tables: &'a Tables, owner: &ClaimOwner, node: &NodeId) -> Option<&'a Arc<ClusterClaim>> {
+pub(crate) fn on_node<'a>(tables: &'a Tables, owner: &ClaimOwner, node: &NodeId) -> Option<&'a Arc<ClusterClaim>> {
     of_owner(tables, owner).into_iter().find(|record| record.node == *node)
 }
 
@@ -37,8 +37,13 @@ pub(crate) fn of_task<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Arc<Clu
     let owner = ClaimOwner::of(task);
     match &task.node {
         Some(node) => on_node(tables, &owner, node),
-        None => of_owner(tables, &owner).into_iter().find(|record| is_current(record)),
+        None => of_slot(tables, &owner),
     }
+}
+
+/// Returns where a slot of a replicated service has written last.
+pub(crate) fn of_slot<'a>(tables: &'a Tables, owner: &ClaimOwner) -> Option<&'a Arc<ClusterClaim>> {
+    of_owner(tables, owner).into_iter().find(|record| is_current(record))
 }
 
 /// Returns the claims that count for the slots of the service with this name.
@@ -63,7 +68,7 @@ pub(crate) fn abandoned<'a>(tables: &'a Tables, project: &str, services: &[Strin
         .collect()
 }
 
-fn is_current(record: &ClusterClaim) -> bool {
+pub(crate) fn is_current(record: &ClusterClaim) -> bool {
     record.standing != ClaimStanding::LeftBehind
 }
 

@@ -146,6 +146,13 @@ pub(crate) fn note_placement(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Res
     make_current(tx, &ClaimOwner::of(task), node)
 }
 
+/// Records that an owner's data was restored on a node, before that reports it.
+pub(crate) fn note_restored(tx: &mut Tx<'_>, node: &NodeId, claim: Claim) -> Result<(), StoreError> {
+    let owner = claim.owner.clone();
+    write_claim(tx, node, claim)?;
+    make_current(tx, &owner, node)
+}
+
 /// Gives a machine that has joined again the claims of its former node.
 pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), StoreError> {
     let records = all_on(tx, former);

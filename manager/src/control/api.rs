@@ -7,7 +7,7 @@ use hoist_store::Store;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::ImageSource;
+use super::{ImageSource, backups::BackupBoard};
 use crate::{ProgressBroadcaster, deletion_orders::DeletionOrders, routes::RouteHub};
 
 /// The progress of a request, line by line; the last line is [`ProjectEvent::Done`] or [`ProjectEvent::Error`].
@@ -27,6 +27,7 @@ pub(crate) struct ControlApiInner {
     pub(crate) progress: ProgressBroadcaster,
     pub(crate) routes: RouteHub,
     pub(crate) deletions: DeletionOrders,
+    pub(super) backups: BackupBoard,
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
@@ -55,6 +56,7 @@ impl ControlApi {
             progress,
             routes: RouteHub::default(),
             deletions: DeletionOrders::default(),
+            backups: BackupBoard::default(),
             node,
             images,
             requests: TaskTracker::new(),

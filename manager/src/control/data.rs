@@ -8,14 +8,14 @@ use std::{
 use hoist_proto::{
     id::{NodeId, ServiceId},
     spec::{
-        ClaimScope, ClaimStanding, ClusterClaim, ClusterVolume, DataKind, DataState, DataSummary, NodeData, NodeState,
-        ProjectEvent, Service, WrittenData,
+        ClaimScope, ClaimStanding, ClusterClaim, ClusterVolume, DataKind, DataState, DataSummary, Node, NodeData,
+        NodeState, ProjectEvent, Service, WrittenData,
     },
 };
 use hoist_store::{RecordIndex, Tables};
 use tokio::sync::mpsc::Sender;
 
-use super::{ControlApi, ControlError, data_notices, services::is_visible_to_clients};
+use super::{ControlApi, ControlError, backups, data_notices, services::is_visible_to_clients};
 use crate::{claims, deletion_orders::DeletionOrder, placement::inventory};
 
 fn summary(tables: &Tables, record: &ClusterClaim, data: &WrittenData) -> DataSummary {
@@ -35,7 +35,6 @@ fn summary(tables: &Tables, record: &ClusterClaim, data: &WrittenData) -> DataSu
         _ if is_used => DataState::Present,
         _ => DataState::Unused,
     };
-    let backups = tables.automation().and_then(|automation| automation.backups.get(&data.source));
 
     DataSummary {
         owner: record.claim.owner.clone(),
@@ -45,7 +44,7 @@ fn summary(tables: &Tables, record: &ClusterClaim, data: &WrittenData) -> DataSu
         state,
         is_kept: is_used && !is_left && !data.is_shared && scope.covers(data),
         size: None,
-        last_backup: backups.and_then(|history| history.succeeded).filter(|_| !is_left),
+        last_backup: backups::last_backup(tables, record, data).filter(|_| !is_left),
     }
 }
 
@@ -73,6 +72,11 @@ impl ControlApi {
         let mut all = self.inner.store.view(|tables| summaries(tables, tables.claims().iter().map(AsRef::as_ref)));
         all.retain(|one| one.data.is_named(name));
         all
+    }
+
+    /// Returns the node with the copy of a volume that tasks use.
+    pub fn node_of_volume(&self, name: &str) -> Option<Arc<Node>> {
+        self.inner.store.view(|tables| tables.nodes().get(inventory::holders(tables, name).next_back()?).cloned())
     }
 
     /// Returns what only one node has.
@@ -115,16 +119,6 @@ impl ControlApi {
     /// Returns warnings about the data of a service that was just created or changed.
     pub fn data_warnings(&self, service: &Service) -> Vec<String> {
         self.inner.store.view(|tables| data_notices::of_change(tables, service))
-    }
-
-    /// Returns warnings about what the services of a volume write elsewhere, and its backup therefore lacks.
-    pub fn backup_gaps(&self, volume: &str) -> BTreeSet<String> {
-        self.inner.store.view(|tables| {
-            claims::on_source(tables, volume)
-                .into_iter()
-                .filter_map(|record| data_notices::not_backed_up(record))
-                .collect()
-        })
     }
 
     /// Gives up data that has gone with its node, or that no node has reported. Returns whether there was any.

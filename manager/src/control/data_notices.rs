@@ -5,12 +5,13 @@ use std::{collections::BTreeSet, path::Path};
 use hoist_proto::{
     id::ServiceId,
     spec::{
-        BackupPolicy, ClaimScope, ClusterClaim, DataKind, Mount, MountKind, Service, ServiceLifecycle, ServiceMode,
-        ServiceSpec, TaskState, UpdateOrder, VolumePolicy, WrittenData,
+        ClaimScope, ClusterClaim, DataKind, Mount, MountKind, Service, ServiceLifecycle, ServiceMode, ServiceSpec,
+        TaskState, UpdateOrder, VolumePolicy, WrittenData,
     },
 };
 use hoist_store::Tables;
 
+use super::backups;
 use crate::{claims, tasks};
 
 /// Returns the warnings about a service's new definition, before its tasks are replaced.
@@ -18,7 +19,12 @@ pub(super) fn of_change(tables: &Tables, service: &Service) -> Vec<String> {
     if service.spec.lifecycle == ServiceLifecycle::Removed {
         return Vec::new();
     }
-    [stops_first(tables, service), leaves_data_behind(tables, &service.spec)].into_iter().flatten().collect()
+
+    let spec = &service.spec;
+    [stops_first(tables, service), leaves_data_behind(tables, spec), backups::why_not_scheduled(tables, spec)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn stops_first(tables: &Tables, service: &Service) -> Option<String> {
@@ -73,9 +79,7 @@ pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<Str
             notices.extend(tie(tables, record, &kept));
             notices.extend(hidden_from_volume(spec, record));
             notices.extend(not_undone(spec, &kept));
-            if kept.iter().any(|data| is_backed_up(tables, data)) {
-                notices.extend(not_backed_up(record));
-            }
+            notices.extend(backups::gap_in_policies(tables, record));
         }
     }
     notices
@@ -116,20 +120,4 @@ fn not_undone(spec: &ServiceSpec, kept: &[&WrittenData]) -> Option<String> {
     let targets: Vec<&str> = others.map(|data| data.target.as_str()).collect();
     (!targets.is_empty())
         .then(|| format!("undo_data does not cover what service {} writes to {}", spec.name, targets.join(", ")))
-}
-
-fn is_backed_up(tables: &Tables, data: &WrittenData) -> bool {
-    let volume = tables.volumes().named(&data.source);
-    volume.is_some_and(|volume| BackupPolicy::of_labels(&volume.spec.labels).is_ok_and(|policy| policy.to.is_some()))
-}
-
-/// Names what an owner writes outside of named volumes, which are all that backups take.
-pub(super) fn not_backed_up(record: &ClusterClaim) -> Option<String> {
-    let others = record.claim.data.iter().filter(|data| data.kind != DataKind::Volume);
-    let targets: Vec<&str> = others.map(|data| data.target.as_str()).collect();
-
-    (!targets.is_empty()).then(|| {
-        let service = &record.claim.owner.service_name;
-        format!("backups leave out what service {service} writes to {}: they take named volumes", targets.join(", "))
-    })
 }

@@ -17,6 +17,11 @@ pub enum ControlError {
     NoSuchCron(String),
     #[error("no such session: {0}")]
     NoSuchSession(String),
+    #[error("{0} has no such backup; hoist backup ls lists them")]
+    NoSuchBackup(String),
+    /// Each line names a backup target, and why it could not be read.
+    #[error("{}", .0.join("\n"))]
+    UnreadableTargets(Vec<String>),
     /// The caller is not authorized for this request.
     #[error("{0}")]
     Forbidden(String),

@@ -27,6 +27,7 @@ mod notifications;
 mod operations;
 pub(crate) mod plan;
 mod query;
+mod replaced_copies;
 mod replacement_check;
 mod routes;
 mod services;
@@ -55,5 +56,5 @@ pub use crate::{
     routes::RouteSnapshot,
     tasks::{SlotContainer, SlotHolders},
 };
-pub use backups::BackupStatus;
+pub use backups::{BackupNodes, BackupOptions, BackupStatus, BackupStatuses, RequestedJobs};
 pub use mover::{CopyPass, VolumeNodes, VolumeWorkError};

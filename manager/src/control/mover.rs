@@ -10,13 +10,13 @@ use hoist_proto::{
     id::NodeId,
     spec::{MovePhase, NodeState, TaskState, VolumeFacts, VolumeMove, VolumeStep, VolumeStepError},
 };
+use hoist_store::Tables;
 use hoist_toolbox::chain;
 use tokio::time::{Instant, sleep};
 
 use super::{ControlApi, ControlError};
 use crate::placement::moves::tasks_with;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The users are stopped after this many passes, or once a pass is this small or no smaller than the one before.
 const MAX_LIVE_PASSES: usize = 5;
@@ -84,17 +84,12 @@ impl ControlApi {
 
     /// Waits until the tasks with these volumes that were told to stop have done so.
     pub async fn wait_for_stopping_users(&self, node: &NodeId, volumes: &[String]) -> Result<(), VolumeWorkError> {
-        while self
-            .inner
-            .store
-            .view(|tables| tasks_with(tables, node, volumes).any(|task| task.desired > TaskState::Running))
-        {
-            if !self.node(node.as_str()).is_ok_and(|node| node.status.state != NodeState::Down) {
-                return Err(VolumeWorkError::NodeDown);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        let outcome = |tables: &Tables| {
+            let is_stopping = tasks_with(tables, node, volumes).any(|task| task.desired > TaskState::Running);
+            let is_down = tables.nodes().get(node).is_none_or(|node| node.status.state == NodeState::Down);
+            if is_stopping { is_down.then_some(Err(VolumeWorkError::NodeDown)) } else { Some(Ok(())) }
+        };
+        self.inner.store.wait_for(outcome).await
     }
 }
 
@@ -174,6 +169,12 @@ impl<N: VolumeNodes> Mover<'_, N> {
     }
 
     async fn revert(&self) -> Result<(), VolumeWorkError> {
+        // A new leader cannot reach a target that it has not heard from, which would then keep its half of a copy.
+        let is_known = |tables: &Tables| {
+            tables.nodes().get(&self.moving.to).is_none_or(|to| to.status.state != NodeState::Unknown)
+        };
+        self.control.inner.store.wait_for(|tables| is_known(tables).then_some(())).await;
+
         let abandon = |id, volumes| VolumeStep::Abandon { id, volumes };
         // A target that does not answer has nothing that can be mounted.
         let (at_source, _) = tokio::join!(self.step(&self.moving.from, abandon), self.step(&self.moving.to, abandon));

@@ -45,6 +45,9 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
         if moves::move_of(tables, volume).is_some() {
             return Err(format!("a move of volume {volume} is not finished yet"));
         }
+        if moves::restore_of(tables, volume).is_some() {
+            return Err(format!("volume {volume} is being restored"));
+        }
         if checkpoints::covers(tables, volume) {
             return Err(format!("the service of volume {volume} is being updated"));
         }
@@ -118,6 +121,22 @@ impl ControlApi {
         });
         update.await?;
         Ok(id)
+    }
+
+    /// Waits until the outcome of a volume's move is known, and returns why it has failed.
+    #[hoist_toolbox::boxed]
+    pub async fn wait_for_move(&self, id: &str, name: &str) -> Option<FailedMove> {
+        let outcome = |tables: &Tables| {
+            let automation = tables.automation()?;
+            // The last phases only wait for the source, which may be down for long.
+            let is_decided = automation.moves.get(id).is_none_or(|moving| {
+                let is_source_down =
+                    tables.nodes().get(&moving.from).is_none_or(|from| from.status.state == NodeState::Down);
+                matches!(moving.phase, MovePhase::Finishing | MovePhase::Reverting) && is_source_down
+            });
+            is_decided.then(|| automation.failed_moves.get(name).cloned())
+        };
+        self.inner.store.wait_for(outcome).await
     }
 
     /// Returns the volumes that are to leave drained nodes, each with the nodes that could take it. Of those that move

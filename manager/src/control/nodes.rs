@@ -44,14 +44,8 @@ impl ControlApi {
                 node.status.state == NodeState::Ready && (node.mesh_address.is_some() || mesh && by_hand)
             })
         };
-        let (mut now, mut watch) = self.inner.store.watch(takes_part);
-        while !now {
-            tokio::select! {
-                () = self.inner.cancel.cancelled() => return,
-                wake = watch.next() => if matches!(wake, WatchWakeup::Closed) { return },
-            }
-            now = self.inner.store.view(takes_part);
-        }
+        let joined = self.inner.store.wait_for(|tables| takes_part(tables).then_some(()));
+        self.inner.cancel.run_until_cancelled(joined).await;
     }
 
     /// The tasks of a node.

@@ -190,6 +190,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
+        is_recovered: false,
     })
 }
 
@@ -210,6 +211,8 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
         | AnyRecord::Automation(_)
         | AnyRecord::Certificate(_)
         | AnyRecord::Claim(_)
+        | AnyRecord::BackupJob(_)
+        | AnyRecord::BackupReport(_)
         | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }

@@ -93,6 +93,9 @@ impl AffinityResolver {
 
     /// Returns where a task that waits for a node belongs.
     pub(crate) fn find(&mut self, tables: &Tables, task: &Task) -> NodeAffinity {
+        if let Some(job) = moves::holding_job(tables, task) {
+            return NodeAffinity::Waits(format!("waiting for the {} of {}", job.work.noun(), job.subject));
+        }
         if let Some(volume) = volumes::all_names_of(tables, task).find(|name| moves::is_held(tables, name)) {
             return NodeAffinity::Waits(format!("waiting until its volume {volume} has been copied"));
         }

@@ -7,7 +7,8 @@ use hoist_proto::{
     label,
     protocol::Protocol,
     spec::{
-        ClaimScope, ClaimStanding, DataKind, Mount, Service, ServiceLifecycle, Task, TaskState, VolumeMove, WrittenData,
+        BackupJob, BackupPart, ClaimOwner, ClaimScope, ClaimStanding, DataKind, Mount, Service, ServiceLifecycle, Task,
+        TaskState, VolumeMove, WrittenData,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -24,10 +25,22 @@ pub(crate) fn move_of<'a>(tables: &'a Tables, name: &str) -> Option<&'a VolumeMo
     tables.automation()?.moves.values().find(|moving| moving.volumes.iter().any(|volume| volume == name))
 }
 
-/// Returns whether tasks that mount a volume have to wait for a move or a backup.
+/// Returns whether tasks that mount a volume have to wait for a move, a backup or a restore.
 pub(crate) fn is_held(tables: &Tables, name: &str) -> bool {
     move_of(tables, name).is_some_and(|moving| moving.phase.holds_tasks())
-        || tables.automation().is_some_and(|automation| automation.stopped_for_backup.as_deref() == Some(name))
+        || tables.open_backup_jobs().any(|job| job.held_data().iter().any(|(source, _)| *source == name))
+}
+
+/// Returns the job for which a task has to wait, because it copies or replaces the data of its slot.
+pub(crate) fn holding_job<'a>(tables: &'a Tables, task: &Task) -> Option<&'a BackupJob> {
+    let is_own = |part: &BackupPart| part.owners.iter().any(|owner| owner.replica == ClaimOwner::of(task));
+    tables.open_backup_jobs().map(AsRef::as_ref).find(|job| job.held_data().iter().any(|(_, part)| is_own(part)))
+}
+
+/// Returns the restore that is going to replace a volume or a path.
+pub(crate) fn restore_of<'a>(tables: &'a Tables, source: &str) -> Option<&'a BackupJob> {
+    let mut jobs = tables.open_backup_jobs().map(AsRef::as_ref);
+    jobs.find(|job| job.restored_parts().iter().any(|restored| restored.destination.source == source))
 }
 
 /// Returns the services that mount a volume.

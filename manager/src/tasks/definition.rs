@@ -65,6 +65,7 @@ pub(crate) fn is_changing_image(service: &Service) -> bool {
 /// Returns the service as it begins to return to an earlier definition.
 pub(crate) fn rolled_back(service: &Service, previous: ServiceSpec, now: Timestamp, why: String) -> Service {
     let update = UpdateStatus { state: UpdateState::RollbackStarted, started: now, completed: None, message: why };
+    let previous = previous.with_backups_of(&service.spec);
     Service { spec_hash: spec_hash(&previous), spec: previous, previous: None, update: Some(update), ..service.clone() }
 }
 

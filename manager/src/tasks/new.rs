@@ -76,6 +76,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
+        is_recovered: false,
     }
 }
 

@@ -11,7 +11,7 @@ use hoist_proto::{
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
-use crate::{AnyRecord, DecodeError, RecordKind, legacy, legacy::newer_version_error, packed};
+use crate::{AnyRecord, DecodeError, RecordKind, legacy, legacy::newer_version_error, optional, packed};
 
 /// One record written or removed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -105,6 +105,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         replaces,
         rejected_on,
         is_on_trial,
+        is_recovered,
     } = task;
     Arc::ptr_eq(spec, &before.spec)
         && *desired == before.desired
@@ -125,6 +126,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *replaces == before.replaces
         && *rejected_on == before.rejected_on
         && *is_on_trial == before.is_on_trial
+        && *is_recovered == before.is_recovered
 }
 
 const LOG_ENTRY_NOUN: &str = "log entry";
@@ -133,7 +135,10 @@ const MIN_COMPRESSED_BYTES: usize = 4 << 10;
 
 /// Encodes a list of changes: a format version, then JSON, compressed where it is large.
 pub fn encode_changes(changes: &[RecordChange]) -> Vec<u8> {
-    let json = serde_json::to_vec(changes).expect("records have string keys and writing to memory cannot fail");
+    let wrapped: Result<Vec<_>, _> = changes.iter().map(optional::wrap).collect();
+    let json = wrapped
+        .and_then(|changes| serde_json::to_vec(&changes))
+        .expect("records have string keys and writing to memory cannot fail");
     if json.len() < MIN_COMPRESSED_BYTES { packed::plain(&json) } else { packed::pack(|out| out.write_all(&json)) }
 }
 
@@ -151,6 +156,8 @@ pub fn decode_changes(bytes: &[u8], spoken: Protocol) -> Result<Vec<RecordChange
         json::from_slice(&json)
             .map_err(|source| newer_version_error(LOG_ENTRY_NOUN, &json, spoken).unwrap_or(malformed(source)))?
     };
+    let changes = changes.into_iter().map(optional::unwrap).collect::<Result<Vec<_>, _>>().map_err(malformed)?;
+
     let needed = changes.iter().map(RecordChange::required_protocol).max().unwrap_or_default();
     if needed > spoken { Err(DecodeError::Protocol { what: LOG_ENTRY_NOUN, needed, spoken }) } else { Ok(changes) }
 }

@@ -25,6 +25,8 @@ fn frozen_records_of_every_kind_open_whole() {
             RecordKind::Automation => check::<spec::Automation>,
             RecordKind::Certificate => check::<spec::Certificate>,
             RecordKind::Claim => check::<spec::ClusterClaim>,
+            RecordKind::BackupJob => check::<spec::BackupJob>,
+            RecordKind::BackupReport => check::<spec::BackupReport>,
         };
         check_kind(&format!("cluster-{kind}"));
     }

@@ -17,6 +17,7 @@ mod error;
 #[cfg(test)]
 mod frozen_tests;
 mod legacy;
+mod optional;
 mod packed;
 mod propose;
 mod record;

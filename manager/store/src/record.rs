@@ -4,12 +4,12 @@ use std::{fmt, hash::Hash, sync::Arc};
 
 use hoist_proto::{
     id::{
-        AttachmentId, CertificateId, ClaimId, ClusterId, ConfigId, JobId, NetworkId, NodeId, RevisionId, SecretId,
-        ServiceId, TaskId, VolumeId,
+        AttachmentId, BackupJobId, BackupReportId, CertificateId, ClaimId, ClusterId, ConfigId, JobId, NetworkId,
+        NodeId, RevisionId, SecretId, ServiceId, TaskId, VolumeId,
     },
     spec::{
-        Attachment, Automation, Certificate, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job, Node,
-        Queue, RecordMeta, Revision, Secret, Service, ServiceLifecycle, Task,
+        Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim, ClusterNetwork,
+        ClusterVolume, Config, Job, Node, Queue, RecordMeta, Revision, Secret, Service, ServiceLifecycle, Task,
     },
 };
 use serde::{
@@ -38,6 +38,8 @@ pub enum RecordKind {
     Automation,
     Certificate,
     Claim,
+    BackupJob,
+    BackupReport,
 }
 
 impl fmt::Display for RecordKind {
@@ -58,6 +60,8 @@ impl fmt::Display for RecordKind {
             Self::Automation => "automation",
             Self::Certificate => "certificate",
             Self::Claim => "claim",
+            Self::BackupJob => "backup-job",
+            Self::BackupReport => "backup-report",
         })
     }
 }
@@ -238,6 +242,9 @@ records! {
     Revision(Revision, RevisionId, revisions, unique: false, |this| vec![(RecordIndex::Project, this.project.as_str())]),
     Automation(Automation, ClusterId, automations, unique: false, |_this| Vec::new()),
     Certificate(Certificate, CertificateId, certificates, unique: true, |this| vec![(RecordIndex::Name, this.host.as_str())]),
+    BackupJob(BackupJob, BackupJobId, backup_jobs, unique: false,
+        |this| (!this.phase.is_final()).then_some((RecordIndex::Subset, subset::OPEN_JOBS)).into_iter().collect()),
+    BackupReport(BackupReport, BackupReportId, backup_reports, unique: true, |this| named(&this.name, None)),
     Claim(ClusterClaim, ClaimId, claims, unique: false, |this| {
         let mut keys = named(&this.name, this.claim.project.as_deref());
         keys.push((RecordIndex::Service, this.claim.owner.service_name.as_str()));

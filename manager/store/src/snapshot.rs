@@ -26,6 +26,9 @@ struct RawSnapshot<'a> {
     /// All records except tasks.
     #[serde(borrow)]
     objects: Vec<&'a RawValue>,
+    /// Those that older managers pass over.
+    #[serde(borrow, default)]
+    optional: Vec<&'a RawValue>,
     /// The tasks' definitions, without duplicates. The legacy format has none, and its tasks are among the objects.
     #[serde(borrow)]
     specs: Option<Vec<&'a RawValue>>,
@@ -36,7 +39,7 @@ struct RawSnapshot<'a> {
 
 /// Encodes the tables as they are after the write at `index`: a format version, then compressed JSON.
 pub fn encode_snapshot(tables: &Tables, index: u64) -> Vec<u8> {
-    let objects = tables.objects().filter(|object| object.kind() != RecordKind::Task);
+    let objects = tables.objects().filter(|object| object.kind() != RecordKind::Task && !object.kind().is_optional());
     let mut places: HashMap<*const TaskSpec, usize> = HashMap::new();
     let mut specs = Vec::new();
     for task in tables.tasks().iter() {
@@ -50,6 +53,7 @@ pub fn encode_snapshot(tables: &Tables, index: u64) -> Vec<u8> {
     packed::pack(|out| {
         write!(out, r#"{{"index":{index}"#)?;
         write_list(out, "objects", objects)?;
+        write_list(out, "optional", tables.objects().filter(|object| object.kind().is_optional()))?;
         write_list(out, "specs", specs.into_iter())?;
         write_list(out, "tasks", tables.tasks().iter().map(bare))?;
         out.write_all(b"}")
@@ -99,7 +103,7 @@ fn read_first(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
 fn read(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
     let snapshot: RawSnapshot<'_> = serde_json::from_slice(json)?;
     let mut tables = Tables::default();
-    for object in snapshot.objects {
+    for object in snapshot.objects.into_iter().chain(snapshot.optional) {
         let object = tables.share(json::from_str(object.get())?);
         tables.insert(object);
     }

@@ -169,6 +169,20 @@ impl Store {
         self.read(|committed| read(&committed.tables, committed.index))
     }
 
+    /// Waits until `find` returns something. It is called after every commit, so it must be cheap.
+    pub async fn wait_for<R>(&self, mut find: impl FnMut(&Tables) -> Option<R>) -> R {
+        let (mut found, mut watch) = self.watch(&mut find);
+        loop {
+            if let Some(found) = found {
+                return found;
+            }
+
+            // The watch cannot be closed while this store is borrowed.
+            watch.next().await;
+            found = self.view(&mut find);
+        }
+    }
+
     /// Reads the committed tables, and watches everything that is committed afterwards.
     pub fn watch<R>(&self, read: impl FnOnce(&Tables) -> R) -> (R, CommitWatch) {
         self.read(|committed| {

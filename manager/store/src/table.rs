@@ -9,8 +9,8 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     protocol::Protocol,
     spec::{
-        Attachment, Automation, Certificate, Cluster, ClusterClaim, ClusterNetwork, ClusterVolume, Config, Job,
-        JobSpec, Node, Queue, Revision, Secret, Service, Task, TaskSpec,
+        Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim, ClusterNetwork,
+        ClusterVolume, Config, Job, JobSpec, Node, Queue, Revision, Secret, Service, Task, TaskSpec,
     },
 };
 
@@ -112,6 +112,8 @@ pub struct Tables {
     pub(crate) automations: Table<Automation>,
     pub(crate) certificates: Table<Certificate>,
     pub(crate) claims: Table<ClusterClaim>,
+    pub(crate) backup_jobs: Table<BackupJob>,
+    pub(crate) backup_reports: Table<BackupReport>,
     /// The definition of each service's newest task: the next task most likely has the same one.
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
@@ -177,6 +179,14 @@ macro_rules! with_kind {
             }
             $crate::RecordKind::Certificate => {
                 type $type = hoist_proto::spec::Certificate;
+                $body
+            }
+            $crate::RecordKind::BackupJob => {
+                type $type = hoist_proto::spec::BackupJob;
+                $body
+            }
+            $crate::RecordKind::BackupReport => {
+                type $type = hoist_proto::spec::BackupReport;
                 $body
             }
             $crate::RecordKind::Claim => {
@@ -251,6 +261,19 @@ impl Tables {
 
     pub fn claims(&self) -> &Table<ClusterClaim> {
         &self.claims
+    }
+
+    pub fn backup_jobs(&self) -> &Table<BackupJob> {
+        &self.backup_jobs
+    }
+
+    /// Returns the backup jobs that have not ended.
+    pub fn open_backup_jobs(&self) -> impl Iterator<Item = &Arc<BackupJob>> {
+        self.backup_jobs.by(RecordIndex::Subset, subset::OPEN_JOBS)
+    }
+
+    pub fn backup_reports(&self) -> &Table<BackupReport> {
+        &self.backup_reports
     }
 
     /// Returns the record of notifications and followed images, which exists once one of them was used.
@@ -336,6 +359,8 @@ impl Tables {
             .chain(configs)
             .chain(rest)
             .chain(claims)
+            .chain(self.backup_jobs.iter().cloned().map(AnyRecord::BackupJob))
+            .chain(self.backup_reports.iter().cloned().map(AnyRecord::BackupReport))
     }
 
     /// Makes a record that comes from the log or a snapshot share memory with others: tasks of one definition share it,

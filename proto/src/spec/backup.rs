@@ -1,15 +1,11 @@
-//! Backups of volumes: their targets, their schedules and their outcomes.
+//! The targets of backups, and the bodies of requests about them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::SecretText;
-use crate::cron::read_schedule;
-
-/// The periods for which restic can keep backups.
-pub const BACKUP_PERIODS: [&str; 6] = ["last", "hourly", "daily", "weekly", "monthly", "yearly"];
 
 /// A repository of restic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,92 +24,6 @@ impl BackupTarget {
         ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION"];
 }
 
-/// How a volume is backed up: `x-hoist-backup`, or the labels below [`Self::LABEL_PREFIX`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupPolicy {
-    /// The name of the target.
-    pub to: Option<String>,
-    /// In UTC.
-    pub cron: Option<String>,
-    /// How many backups to keep for each of [`BACKUP_PERIODS`]; empty keeps all.
-    pub keep: BTreeMap<String, u32>,
-    pub mode: BackupMode,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum BackupMode {
-    /// The files as they are at one moment, as after a power failure.
-    #[default]
-    Freeze,
-    /// The files while the services that mount them are stopped.
-    Stop,
-    /// The files while they change.
-    Live,
-    /// The output of a command in a container of a service that mounts the volume.
-    Dump { service: String, command: String },
-}
-
-impl BackupPolicy {
-    pub const LABEL_PREFIX: &str = "hoist.backup.";
-
-    /// Reads a volume's labels.
-    ///
-    /// # Errors
-    /// Describes the first mistake.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
-        let (mut policy, mut service, mut command) = (Self::default(), None, None);
-        for (key, value) in
-            labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(Self::LABEL_PREFIX)?, value.clone())))
-        {
-            match (key, value.as_str()) {
-                ("to", _) => policy.to = Some(value),
-                ("cron", _) => {
-                    policy.cron = Some(read_schedule(&value, "").map(|_| value).map_err(|why| format!("cron: {why}"))?)
-                }
-                ("mode", "freeze") => {}
-                ("mode", "stop") => policy.mode = BackupMode::Stop,
-                ("mode", "live") => policy.mode = BackupMode::Live,
-                ("mode", other) => {
-                    return Err(format!("the mode {other:?} is not supported; expected freeze, stop or live"));
-                }
-                ("dump.service", _) => service = Some(value),
-                ("dump.command", _) => command = Some(value),
-                _ => {
-                    let period = key.strip_prefix("keep.").filter(|period| BACKUP_PERIODS.contains(period));
-                    let unknown = || {
-                        format!(
-                            "unknown key {key}; expected to, cron, mode, dump, or keep with {}",
-                            BACKUP_PERIODS.join(", ")
-                        )
-                    };
-                    let (period, count) = (period.ok_or_else(unknown)?, value.parse().ok().filter(|count| *count > 0));
-                    policy.keep.insert(
-                        period.to_owned(),
-                        count.ok_or_else(|| format!("{key}: expected a number of at least 1"))?,
-                    );
-                }
-            }
-        }
-        match (service, command) {
-            (Some(service), Some(command)) => policy.mode = BackupMode::Dump { service, command },
-            (None, None) => {}
-            _ => return Err("dump needs a service and a command".into()),
-        }
-        if policy.to.is_none() && policy != Self::default() {
-            Err("to is required: the name of a target".into())
-        } else {
-            Ok(policy)
-        }
-    }
-
-    /// Returns the first time on the schedule after another one.
-    pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
-        let (schedule, zone) = read_schedule(self.cron.as_ref()?, "").ok()?;
-        schedule.after(time, &zone)
-    }
-}
-
 /// How the last backups of a volume have ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -124,16 +34,62 @@ pub struct BackupHistory {
     pub failed: Option<(Timestamp, String)>,
 }
 
+/// The response to `GET /hoist/v1/backups?warnings=true`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupList {
+    /// The oldest first.
+    pub backups: Vec<BackupSummary>,
+    pub warnings: Vec<String>,
+}
+
 /// An entry of `GET /hoist/v1/backups`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSummary {
     /// restic's id of the snapshot.
     pub id: String,
     pub target: String,
+    /// The name of a volume, or `SERVICE:PATH` for other data.
     pub volume: String,
     pub time: Timestamp,
     /// Whether it has the output of a command instead of the files.
     pub is_dump: bool,
+    /// Not known for the backups of releases before 0.7, like the following two.
+    #[serde(default)]
+    pub bytes: Option<u64>,
+    #[serde(default)]
+    pub node: String,
+    /// The cluster that has made it.
+    #[serde(default)]
+    pub origin: String,
+    #[serde(default)]
+    pub is_own: bool,
+    #[serde(default)]
+    pub state: BackupState,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupState {
+    #[default]
+    Stored,
+    /// Other data of its moment is missing.
+    Incomplete,
+    /// It, or other data of its moment, is empty or has shrunk sharply.
+    Suspect,
+    DrillPassed,
+    DrillFailed,
+}
+
+impl fmt::Display for BackupState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stored => "stored",
+            Self::Incomplete => "incomplete",
+            Self::Suspect => "suspect",
+            Self::DrillPassed => "drill passed",
+            Self::DrillFailed => "drill failed",
+        })
+    }
 }
 
 /// The body of `POST /hoist/v1/backups/{volume}/restore`.
@@ -148,6 +104,12 @@ pub struct RestoreOptions {
     pub name: Option<String>,
     /// The node for a volume that does not exist; the leader by default.
     pub node: Option<String>,
+    /// Takes only the backups that this cluster has made.
+    pub origin: Option<String>,
+    /// Leaves out what the volume's services have written elsewhere at the same moment.
+    pub only: bool,
+    /// Keeps the files that can be read from a damaged backup. It needs `name`.
+    pub salvage: bool,
 }
 
 /// The body of `PUT /hoist/v1/backup-targets/{name}`.
@@ -164,7 +126,7 @@ pub struct NewBackupTarget {
 /// The response to that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddedBackupTarget {
-    /// The key of a new repository. It is never shown again.
+    /// The key, unless the request had one.
     pub key: Option<SecretText>,
     pub warnings: Vec<String>,
 }

@@ -143,6 +143,8 @@ pub struct NodeTls {
     pub issuer: Vec<u8>,
     /// Key identifier of the issuer.
     pub issuer_key: Vec<u8>,
+    /// The cluster's generation in which the certificate was issued.
+    pub generation: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,6 +157,8 @@ pub struct NodeStatus {
     /// Whether the node has missed a heartbeat. Its tasks keep running, but new connections go to tasks on other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub late: bool,
+    /// What the node's disk had reached when this status was written. A disk with less is an old copy.
+    pub disk_age: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -302,6 +306,21 @@ pub struct Cluster {
     /// Whether users have removed the routing mesh's network: only they can then create another one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mesh_by_hand: bool,
+    /// Each recovery begins a generation with a higher number. The first one, 0, is not listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generations: Vec<u64>,
+}
+
+impl Cluster {
+    pub fn generation(&self) -> u64 {
+        self.generations.last().copied().unwrap_or_default()
+    }
+
+    /// Returns the number of a generation that begins now. It comes from the clock, because this record may be that of a
+    /// snapshot which is older than other recoveries.
+    pub fn next_generation(&self, now: Timestamp) -> u64 {
+        u64::try_from(now.as_millisecond()).unwrap_or_default().max(self.generation().saturating_add(1))
+    }
 }
 
 /// The settings that users can change on the cluster.

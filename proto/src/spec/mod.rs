@@ -4,6 +4,10 @@
 //! compose service to it, and an agent passes it to the engine unchanged.
 
 mod backup;
+mod backup_job;
+mod backup_policy;
+mod backup_snapshot;
+pub mod backup_step;
 mod batch;
 mod certificate;
 mod claim;
@@ -39,6 +43,9 @@ mod volume_move;
 mod volume_step;
 
 pub use backup::*;
+pub use backup_job::*;
+pub use backup_policy::*;
+pub use backup_snapshot::*;
 pub use batch::*;
 pub use certificate::*;
 pub use claim::*;

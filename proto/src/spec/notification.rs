@@ -44,10 +44,10 @@ pub struct Automation {
     pub failed_moves: BTreeMap<String, FailedMove>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backup_targets: BTreeMap<String, BackupTarget>,
-    /// By the name of the volume.
+    /// The backups of releases before 0.7, by the name of the volume. Later ones have a [`super::BackupReport`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<String, BackupHistory>,
-    /// The volume whose services are stopped for a backup.
+    /// The volume whose services a leader before 0.7 has stopped for a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_for_backup: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -80,6 +80,18 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Returns this earlier definition with the backup policy of the present one: a rollback must not end a schedule, or
+    /// bring back a shorter `keep`.
+    #[must_use]
+    pub fn with_backups_of(mut self, present: &Self) -> Self {
+        let is_policy = |label: &String| label.starts_with(super::BackupPolicy::LABEL_PREFIX);
+        if present.labels.keys().any(is_policy) {
+            self.labels.retain(|label, _| !is_policy(label));
+            self.labels.extend(present.labels.clone().into_iter().filter(|(label, _)| is_policy(label)));
+        }
+        self
+    }
+
     /// Gives a sleeping service its replicas back.
     pub fn wake(&mut self) {
         if self.is_asleep() {

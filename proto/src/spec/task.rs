@@ -70,6 +70,9 @@ pub struct Task {
     /// What the task writes may yet be undone, so its ports stay closed. Written by managers only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_on_trial: bool,
+    /// Whether this record has come through a recovery, and its node has not yet confirmed that the task still runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovered: bool,
 }
 
 /// Returns whether the record leaves out the task's definition, because it is known from elsewhere.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackupPolicy, BackupTarget, Claim, PlannedMounts};
+use super::{BackupPolicy, BackupTarget, Claim, PlannedMounts, backup_step::BackupRequest};
 use crate::id::ServiceId;
 
 /// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move or of a [`super::DataCheckpoint`].
@@ -48,7 +48,8 @@ pub enum VolumeStep {
         volumes: Vec<String>,
         restores: bool,
     },
-    /// Makes the copy that the next backup with `mode: stop` uploads.
+    /// Makes the copy that the next backup with `mode: stop` uploads. This step and the next three are only used if the
+    /// leader or the node is older than 0.7.
     Stage {
         volume: String,
     },
@@ -56,7 +57,7 @@ pub enum VolumeStep {
     Backup {
         volume: String,
         target: BackupTarget,
-        policy: BackupPolicy,
+        policy: Box<BackupPolicy>,
     },
     /// Returns where the replaced files are.
     Restore {
@@ -71,6 +72,7 @@ pub enum VolumeStep {
     Progress {
         volume: String,
     },
+    BackupJob(Box<BackupRequest>),
     HasRestic,
     /// Returns a [`super::DataFinding`] for each of these sources that is claimed.
     MeasureData {

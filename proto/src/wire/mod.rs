@@ -14,3 +14,5 @@ pub const EXPELLED: &str = "hoist-expelled";
 pub const EXPELLED_REMOVED: &str = "removed";
 /// The value of [`EXPELLED`] for the second of two machines with the same node id.
 pub const EXPELLED_DUPLICATE: &str = "duplicate";
+/// The value of [`EXPELLED`] for a machine with an old copy of a node's disk.
+pub const EXPELLED_OUTDATED: &str = "outdated";

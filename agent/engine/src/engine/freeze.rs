@@ -1,9 +1,11 @@
 //! Freezes containers for a moment, without changing their status. They thaw even if the daemon dies meanwhile.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
 
@@ -13,6 +15,9 @@ use crate::Result;
 
 /// The name under which the binary waits for the end of its input, and then thaws the cgroups in its arguments.
 const THAW_HELPER_NAME: &str = "hoist-thaw";
+
+/// How many copies need each cgroup frozen, so that the end of one does not thaw the writers of another.
+static FREEZE_COUNTS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
 /// Containers that stay frozen until this is dropped.
 #[derive(Debug)]
@@ -32,7 +37,15 @@ fn thaw(path: &str) {
 
 impl Drop for FrozenContainers {
     fn drop(&mut self) {
-        self.cgroups.iter().for_each(|path| thaw(path));
+        let mut counts = FREEZE_COUNTS.lock().unwrap_or_else(PoisonError::into_inner);
+        for path in &self.cgroups {
+            match counts.remove(path) {
+                Some(count @ 2..) => drop(counts.insert(path.clone(), count - 1)),
+                _ => thaw(path),
+            }
+        }
+        drop(counts);
+
         let _ = self.helper.kill();
         let _ = self.helper.wait();
     }
@@ -53,6 +66,11 @@ impl Engine {
             helper: helper.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?,
             cgroups,
         };
+
+        let mut counts = FREEZE_COUNTS.lock().unwrap_or_else(PoisonError::into_inner);
+        frozen.cgroups.iter().for_each(|path| *counts.entry(path.clone()).or_default() += 1);
+        drop(counts);
+
         frozen.cgroups.iter().try_for_each(|path| open(path)?.freeze())?;
         Ok(frozen)
     }

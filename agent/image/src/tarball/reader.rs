@@ -17,12 +17,20 @@ pub struct TarReader<R> {
     padding: u64,
     global: PaxHeader,
     ended: bool,
+    has_end_marker: bool,
 }
 
 impl<R: BufRead> TarReader<R> {
     /// Creates a reader at the start of an archive.
     pub fn new(reader: R) -> TarReader<R> {
-        TarReader { reader, remaining: 0, padding: 0, global: PaxHeader::default(), ended: false }
+        TarReader {
+            reader,
+            remaining: 0,
+            padding: 0,
+            global: PaxHeader::default(),
+            ended: false,
+            has_end_marker: false,
+        }
     }
 
     /// Returns the stream at its current position.
@@ -59,6 +67,11 @@ impl<R: BufRead> TarReader<R> {
         debug_assert!(n as u64 <= self.remaining);
         self.reader.consume(n);
         self.remaining -= n as u64;
+    }
+
+    /// Returns whether the archive has ended with a zero block, and not just with its stream.
+    pub fn has_end_marker(&self) -> bool {
+        self.has_end_marker
     }
 
     /// Returns the next entry, or `None` at the end of the archive.
@@ -112,6 +125,7 @@ impl<R: BufRead> TarReader<R> {
         }
         read_block(&mut self.reader, &mut block)?;
         if block.iter().all(|b| *b == 0) {
+            self.has_end_marker = true;
             self.ended = true;
             return Ok(None);
         }

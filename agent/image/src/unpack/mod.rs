@@ -41,6 +41,8 @@ pub struct UnpackSummary {
     pub size: u64,
     /// The number of entries in the archive.
     pub entries: u64,
+    /// Without it, the archive may have been cut off between two entries.
+    pub has_end_marker: bool,
     /// Directories that the archive requires but does not describe. They were created with mode 0755, owned by root.
     pub implicit_dirs: Vec<Vec<u8>>,
 }
@@ -137,7 +139,7 @@ fn run(root: BorrowedFd<'_>, reader: impl BufRead, options: &UnpackOptions) -> R
     while let Some(entry) = tar.next_entry()? {
         writer.entry(entry, &mut tar)?;
     }
-    let done = writer.finish()?;
+    let done = UnpackSummary { has_end_marker: tar.has_end_marker(), ..writer.finish()? };
     drain(tar.into_inner())?;
     Ok(done)
 }

@@ -10,6 +10,7 @@ mod message;
 mod node;
 mod receive;
 mod send;
+mod survey;
 mod verify;
 mod workers;
 mod write;
@@ -25,7 +26,14 @@ use std::{
 use rustix::fs::FileType;
 
 use self::node::Node;
-pub use self::{receive::receive_tree, send::TreeSender, verify::verify_tree, write::copy_tree};
+pub(crate) use self::write::copy_attributes;
+pub use self::{
+    receive::receive_tree,
+    send::TreeSender,
+    survey::{TreeContent, dig_holes, survey},
+    verify::verify_tree,
+    write::{copy_file, copy_tree},
+};
 
 /// The maximum depth of a tree. Each level holds two descriptors.
 const MAX_DEPTH: usize = 400;
@@ -74,6 +82,7 @@ pub struct CopyProgress {
     total: AtomicU64,
     copied: AtomicU64,
     verified: AtomicU64,
+    steps: AtomicU64,
     is_verifying: AtomicBool,
     is_cancelled: AtomicBool,
 }
@@ -91,6 +100,11 @@ impl CopyProgress {
         (done.load(Ordering::Relaxed).min(total), total)
     }
 
+    /// Returns a number that grows with every file and block, also those that need not be copied.
+    pub fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
+    }
+
     /// Makes the copy fail soon.
     pub fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::Relaxed);
@@ -102,6 +116,7 @@ impl CopyProgress {
     }
 
     pub(crate) fn check(&self) -> Result<(), CopyError> {
+        self.steps.fetch_add(1, Ordering::Relaxed);
         if self.is_cancelled.load(Ordering::Relaxed) { Err(CopyError::Cancelled) } else { Ok(()) }
     }
 }

@@ -34,7 +34,7 @@ use super::{
 const FILE_SYSTEMS_THAT_TRACK_MMAP: [i64; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
 /// The kernel's timestamps are coarse, and a write sets them before it has copied its data.
 const TIMESTAMP_MARGIN: Duration = Duration::from_secs(2);
-const PAGE_BYTES: usize = 4096;
+pub(super) const PAGE_BYTES: usize = 4096;
 
 /// `None` stands for zeros that the receiver has as a hole.
 type BlockDigest = Option<[u8; 16]>;
@@ -222,7 +222,7 @@ impl Pass<'_> {
     }
 }
 
-fn is_zero(bytes: &[u8]) -> bool {
+pub(super) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(PAGE_BYTES).all(|page| page == &[0; PAGE_BYTES][..page.len()])
 }
 

@@ -45,6 +45,25 @@ pub fn copy_tree(source: &Path, target: &Path, progress: &CopyProgress) -> Resul
     )
 }
 
+/// Copies one regular file to a new path.
+///
+/// # Errors
+/// Fails if it cannot be read or written.
+pub fn copy_file(from: &Path, to: &Path, progress: &CopyProgress) -> Result<(), CopyError> {
+    let source = File::open(from).map_err(failed("open", from))?;
+    let stat = Node::Open(source.as_fd()).stat().map_err(failed("examine", from))?;
+    let target = File::create_new(to).map_err(failed("copy", from))?;
+    fill(&FilePair { source, target, stat, path: from.to_owned() }, progress)
+}
+
+/// Gives a directory the owner, mode and attributes of another one.
+pub(crate) fn copy_attributes(from: &Path, to: &Path) -> Result<(), CopyError> {
+    let source = node::open_root(from).map_err(failed("open", from))?;
+    let stat = Node::Open(source.as_fd()).stat().map_err(failed("examine", from))?;
+    let target = node::open_root(to).map_err(failed("open", to))?;
+    Node::Open(target.as_fd()).take_attributes(Node::Open(source.as_fd()), &stat, to)
+}
+
 struct TreeWriter<'a> {
     source: &'a Path,
     target: BorrowedFd<'a>,

@@ -153,7 +153,7 @@ impl VolumeStore {
         PendingClaim { store: self.clone(), former: Some((owner, former)) }
     }
 
-    /// Gives an owner data that has arrived on this node, by a move or from the trash.
+    /// Gives an owner data that has arrived on this node, by a move, by a restore or from the trash.
     pub(super) fn add_to_claim(&self, arrived: &Claim) {
         let marks: Vec<_> = arrived.all_data().map(|data| (data.source.clone(), self.mark_of(data))).collect();
 
@@ -230,7 +230,7 @@ impl VolumeStore {
         find_absence()
     }
 
-    /// Fails if a service has written to a volume of this name that is not there now.
+    /// Fails if a service has written to a volume or a path of this name that is not there now.
     ///
     /// # Errors
     /// [`Error::Missing`].
@@ -260,6 +260,7 @@ impl VolumeStore {
         }
 
         for mounted in mounts.iter().filter_map(|mount| self.written_data(mount)) {
+            self.check_not_restoring(&mounted.source)?;
             for entry in self.claims_to_check(claimant, &mounted.source) {
                 let claim = &entry.claim;
                 let Some(data) = claim.all_data().find(|data| data.source == mounted.source) else { continue };

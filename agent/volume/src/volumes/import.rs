@@ -3,7 +3,10 @@
 //! The copy is written to a hidden directory, verified and synced, and gets the volume's name with one rename. So a
 //! volume is never incomplete, whenever the copy fails or the machine stops.
 
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use hoist_proto::{spec::VolumeSpec, unit::format_bytes};
 
@@ -13,7 +16,33 @@ use crate::{
     copy::{self, CopyError},
 };
 
+/// Room on the disk for a copy that is being made.
+#[must_use]
+pub struct ReservedSpace<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for ReservedSpace<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 impl VolumeStore {
+    /// Like [`Self::check_space`], for copies that are made side by side and must not fill the disk together.
+    ///
+    /// # Errors
+    /// [`Error::NoSpace`].
+    pub fn reserve_space(&self, name: &str, bytes: u64) -> Result<ReservedSpace<'_>, Error> {
+        let total = &self.inner.reserved_bytes;
+        let of_others = total.fetch_add(bytes, Ordering::Relaxed);
+        let reserved = ReservedSpace { total, bytes };
+
+        check_fits(name, bytes, self.available_space()?.saturating_sub(of_others))?;
+        Ok(reserved)
+    }
+
     /// Returns the free space for volumes, in bytes.
     ///
     /// # Errors
@@ -28,15 +57,7 @@ impl VolumeStore {
     /// # Errors
     /// [`Error::NoSpace`].
     pub fn check_space(&self, name: &str, bytes: u64) -> Result<(), Error> {
-        let available = self.available_space()?;
-        if bytes > available {
-            return Err(Error::NoSpace {
-                name: name.to_owned(),
-                needed: format_bytes(bytes),
-                available: format_bytes(available),
-            });
-        }
-        Ok(())
+        check_fits(name, bytes, self.available_space()?)
     }
 
     /// Copies the directory `source` into a new volume, or into an existing one that is empty and not mounted.
@@ -93,6 +114,13 @@ impl VolumeStore {
         fs_err::File::open(&self.inner.root)?.sync_all()?;
         Ok(volume)
     }
+}
+
+fn check_fits(name: &str, bytes: u64, available: u64) -> Result<(), Error> {
+    if bytes <= available {
+        return Ok(());
+    }
+    Err(Error::NoSpace { name: name.to_owned(), needed: format_bytes(bytes), available: format_bytes(available) })
 }
 
 pub(super) fn check_fillable(entry: &VolumeEntry) -> Result<(), Error> {

@@ -54,6 +54,7 @@ impl VolumeStore {
     }
 
     pub(super) fn check_not_sealed(&self, name: &str) -> Result<(), Error> {
+        self.check_not_restoring(name)?;
         let marker = self.seal_path(name);
         if marker.exists() { Err(Error::Sealed { name: name.to_owned(), marker }) } else { Ok(()) }
     }

@@ -7,36 +7,51 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_proto::{
-    id::ContainerId,
-    spec::{DeletionCause, VolumeSpec},
-};
-use rustix::fs::{CWD, RenameFlags};
+use hoist_proto::{id::ContainerId, spec::VolumeSpec};
 
-use super::{INCOMING_SUFFIX, VOLUME_DATA_DIR, VolumeStore, deletion::erase, new_volume, valid_name, write};
+use super::{
+    INCOMING_SUFFIX, REMOVED_SUFFIX, VOLUME_DATA_DIR, VolumeStore, deletion::erase, new_volume, valid_name, write,
+};
 use crate::{CopyError, CopyProgress, Error, TreeSender, Volume, receive_tree};
 
 const PIPE_BUFFER_BYTES: usize = 1 << 20;
 
 /// A directory that no container can reach. Dropping it removes what is still there.
 #[derive(Debug)]
-pub struct StagingDirectory(PathBuf);
+pub struct StagingDirectory {
+    path: PathBuf,
+    /// The link to it among the volumes, if it is elsewhere.
+    link: Option<PathBuf>,
+    /// Set while a restore's journal refers to it.
+    pub(super) is_kept: bool,
+}
 
 impl StagingDirectory {
     /// The name of the directory with a volume's files, in it and in a volume's own directory.
     pub const DATA: &str = VOLUME_DATA_DIR;
 
+    /// The name that a single file of the host has in that directory.
+    pub const FILE: &str = "file";
+
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
+    }
+
+    /// Writes its files to the disk.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn sync(&self) -> Result<(), Error> {
+        Ok(rustix::fs::syncfs(fs_err::File::open(&self.path)?.file()).map_err(std::io::Error::from)?)
     }
 
     pub fn data(&self) -> PathBuf {
-        self.0.join(Self::DATA)
+        self.path.join(Self::DATA)
     }
 
     /// Returns whether files can be copied here by sharing their blocks, as on XFS and btrfs.
     pub fn can_clone(&self) -> bool {
-        let [source, clone] = ["source", "clone"].map(|name| self.0.join(name));
+        let [source, clone] = ["source", "clone"].map(|name| self.path.join(name));
         let cloned = std::fs::write(&source, [1; 4096])
             .and_then(|()| Ok(rustix::fs::ioctl_ficlone(File::create(&clone)?, File::open(&source)?)?));
         [source, clone].iter().for_each(|path| _ = std::fs::remove_file(path));
@@ -70,8 +85,16 @@ impl StagingDirectory {
 
 impl Drop for StagingDirectory {
     fn drop(&mut self) {
-        // If this fails, the next start of the daemon removes it.
-        let _ = erase(&self.0);
+        if self.is_kept {
+            return;
+        }
+
+        match erase(&self.path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                tracing::warn!(%error, "cannot remove a copy; the next start of the daemon tries again");
+            }
+            _ => self.link.iter().for_each(|link| _ = std::fs::remove_file(link)),
+        }
     }
 }
 
@@ -83,46 +106,52 @@ impl VolumeStore {
     pub fn staging(&self) -> Result<StagingDirectory, Error> {
         let path = self.inner.root.join(format!(".{}{INCOMING_SUFFIX}", ContainerId::random().short()));
         std::fs::DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(StagingDirectory(path))
+        Ok(StagingDirectory { path, link: None, is_kept: false })
     }
 
-    /// Makes the staged files those of a volume, in one step. A volume that has files is refused unless `may_replace`;
-    /// the result is then where these are in the trash. The volume gets at least this generation.
+    /// Creates a directory in one of the host, with a link by which the next start finds it after a crash.
+    pub(super) fn staging_in(&self, parent: &Path) -> Result<StagingDirectory, Error> {
+        let name = format!(".hoist-{}{INCOMING_SUFFIX}", ContainerId::random().short());
+        let path = parent.join(&name);
+        let link = self.inner.root.join(&name);
+
+        fs_err::os::unix::fs::symlink(&path, &link)?;
+        let staging = StagingDirectory { path, link: Some(link), is_kept: false };
+        fs_err::create_dir_all(parent)?;
+        std::fs::DirBuilder::new().mode(0o700).create(&staging.path)?;
+        Ok(staging)
+    }
+
+    /// Makes the staged files those of a volume that is missing or empty, in one step.
     ///
     /// # Errors
     /// [`Error::NotEmpty`] and [`Error::InUse`]; the volume is then unchanged.
-    pub fn install(
-        &self,
-        staged: &StagingDirectory,
-        name: &str,
-        may_replace: bool,
-        generation: u64,
-    ) -> Result<Option<PathBuf>, Error> {
-        rustix::fs::syncfs(fs_err::File::open(staged.data())?.file()).map_err(std::io::Error::from)?;
-        let mut entries = self.entries();
-        let Some(entry) =
-            entries.get_mut(valid_name(name)?).filter(|entry| may_replace && entry.volume.options.is_empty())
-        else {
-            drop(entries);
-            let mut volume = Volume { generation, ..new_volume(name.to_owned(), VolumeSpec::default()) };
-            volume.mountpoint = self.inner.root.join(name).join(VOLUME_DATA_DIR);
-            write(staged.path(), &volume)?;
-            return self.commit(staged.path(), volume).map(|_| None);
-        };
-        entry.check_unmounted()?;
-        self.check_not_sealed(name)?;
-        // The exchange happens outside the staging directory, which a restart would remove with the old files in it.
-        let aside = self.move_to_trash(staged.path(), name, DeletionCause::Replaced)?;
-        let (kept, mountpoint) = (aside.join(VOLUME_DATA_DIR), &entry.volume.mountpoint);
-        rustix::fs::renameat_with(CWD, &kept, CWD, mountpoint, RenameFlags::EXCHANGE).map_err(std::io::Error::from)?;
-        fs_err::File::open(self.inner.root.join(name))?.sync_all()?;
+    pub fn install(&self, staged: &StagingDirectory, name: &str) -> Result<(), Error> {
+        staged.sync()?;
+        self.commit_new(staged.path(), new_volume(valid_name(name)?.to_owned(), VolumeSpec::default()))
+    }
 
-        if generation > entry.volume.generation {
-            entry.volume.generation = generation;
-            write(&self.inner.root.join(name), &entry.volume)?;
+    pub(super) fn commit_new(&self, staged: &Path, mut volume: Volume) -> Result<(), Error> {
+        volume.mountpoint = self.inner.root.join(&volume.name).join(VOLUME_DATA_DIR);
+        write(staged, &volume)?;
+        self.commit(staged, volume).map(drop)
+    }
+
+    /// Removes what a crash has left of deletions and copies, unless a restore still needs it. Other hidden directories are
+    /// not ours, such as a file server's `.snapshot`.
+    pub(super) fn remove_leftovers(&self) -> Result<(), Error> {
+        for entry in fs_err::read_dir(&self.inner.root)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !name.starts_with('.') || !name.ends_with(REMOVED_SUFFIX) && !name.ends_with(INCOMING_SUFFIX) {
+                continue;
+            }
+
+            let linked = std::fs::read_link(entry.path()).ok().filter(|target| target.ends_with(&name));
+            let link = linked.is_some().then(|| entry.path());
+            let path = linked.unwrap_or_else(|| entry.path());
+            drop(StagingDirectory { is_kept: self.is_needed_by_restore(&path), path, link });
         }
-        drop(entries);
-        self.accept_volume(name);
-        Ok(Some(kept))
+        Ok(())
     }
 }

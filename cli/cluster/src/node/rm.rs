@@ -25,8 +25,8 @@ fn warn_of_loss(cx: &Context, node: &str, left: &NodeData) {
     {
         let source = data.short_source();
         let restore = match data.kind {
-            DataKind::Volume if last_backup.is_some() => {
-                format!("restore it with \"hoist backup restore {source}\", or ")
+            _ if last_backup.is_some() => {
+                format!("restore it with \"hoist backup restore {source} --node NODE\", or ")
             }
             DataKind::Volume => format!("bring a copy with \"hoist volume import {source}\", or "),
             _ => String::new(),

@@ -1,8 +1,6 @@
 //! `hoist backup`
 
-use std::collections::BTreeMap;
-
-use hoist_args::backup::{BackupCommand, BackupLsArgs, BackupRestoreArgs, TargetAddArgs, TargetCommand};
+use hoist_args::backup::{BackupCommand, BackupLsArgs, BackupPsArgs, BackupRestoreArgs};
 use hoist_cli_base::{
     CommandResult, Context, Exit,
     client::path_segment,
@@ -12,110 +10,140 @@ use hoist_cli_base::{
 };
 use hoist_proto::{
     clock::Timestamp,
-    spec::{AddedBackupTarget, BackupSummary, BackupTarget, NewBackupTarget, RestoreOptions, SecretText},
+    spec::{BackupJobSummary, BackupList, BackupSummary, DrillPolicy, RestoreOptions, VolumeProgress},
+    unit::format_bytes,
 };
+use serde::Deserialize;
 
-use super::transfer::follow;
+use super::{backup_target, transfer::follow};
 
-const TARGETS_PATH: &str = "/hoist/v1/backup-targets";
-const TARGET_LIST: ListLayout<'_> = ListLayout {
-    headings: &[("Name", "NAME"), ("Address", "ADDRESS")],
-    columns: "{{.Name}}\t{{.Address}}",
-    quiet: "{{.Name}}",
-    may_drop: &[],
-};
 const BACKUP_LIST: ListLayout<'_> = ListLayout {
-    headings: &[("ID", "ID"), ("Volume", "VOLUME"), ("Time", "TIME"), ("Target", "TARGET"), ("Content", "CONTENT")],
-    columns: "{{.ID}}\t{{.Volume}}\t{{.Time}}\t{{.Target}}\t{{.Content}}",
+    headings: &[
+        ("ID", "ID"),
+        ("Volume", "VOLUME"),
+        ("Time", "TIME"),
+        ("Target", "TARGET"),
+        ("Content", "CONTENT"),
+        ("Size", "SIZE"),
+        ("Node", "NODE"),
+        ("Origin", "ORIGIN"),
+        ("State", "STATE"),
+    ],
+    columns: "{{.ID}}\t{{.Volume}}\t{{.Time}}\t{{.Target}}\t{{.Content}}\t{{.Size}}\t{{.Node}}\t{{.Origin}}\t{{.State}}",
+    quiet: "{{.ID}}",
+    may_drop: &["Content", "Node", "Target"],
+};
+const JOB_LIST: ListLayout<'_> = ListLayout {
+    headings: &[
+        ("ID", "ID"),
+        ("Kind", "KIND"),
+        ("Subject", "SUBJECT"),
+        ("Started", "STARTED"),
+        ("State", "STATE"),
+        ("Detail", "DETAIL"),
+    ],
+    columns: "{{.ID}}\t{{.Kind}}\t{{.Subject}}\t{{.Started}}\t{{.State}}\t{{.Detail}}",
     quiet: "{{.ID}}",
     may_drop: &[],
 };
 
-fn target_path(name: &str) -> String {
-    format!("{TARGETS_PATH}/{}", path_segment(name))
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum ListResponse {
+    /// From a daemon before 0.7.
+    Plain(Vec<BackupSummary>),
+    WithWarnings(BackupList),
 }
 
-async fn targets(cx: &Context) -> Result<BTreeMap<String, String>, Failure> {
-    Ok(cx.client.get(TARGETS_PATH).read().await?)
+fn backups_path(name: &str) -> String {
+    format!("/hoist/v1/backups/{}", path_segment(name))
 }
 
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, command: BackupCommand) -> CommandResult {
     match command {
-        BackupCommand::Target { command: TargetCommand::Add(args) } => add_target(cx, args).await,
-        BackupCommand::Target { command: TargetCommand::Ls(args) } => {
-            let rows = targets(cx)
-                .await?
-                .into_iter()
-                .map(|(name, address)| ListRow::new().set("Name", name).set("Address", address));
-            TARGET_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows.collect())?;
-            Ok(Exit::OK)
-        }
-        BackupCommand::Target { command: TargetCommand::Rm(args) } => {
-            each(cx, &args.names, |name| async move {
-                cx.client.delete(target_path(name)).done().await?;
-                Ok(name.to_owned())
-            })
-            .await
-        }
+        BackupCommand::Target { command } => backup_target::run(cx, command).await,
+        BackupCommand::Check(args) => backup_target::check(cx, args).await,
         BackupCommand::Run(args) => {
             let request =
-                cx.client.post(format!("/hoist/v1/backups/{}", path_segment(&args.volume))).query_opt("to", args.to);
-            follow(cx, "backup", &args.volume, request.lines().await?).await
+                cx.client.post(backups_path(&args.volume)).query_opt("to", args.to).flag("accept", args.accept);
+            follow(cx, "backup", &args.volume, request.lines()).await
         }
         BackupCommand::Ls(args) => ls(cx, args).await,
-        BackupCommand::Check(args) => {
-            let names = if args.names.is_empty() { targets(cx).await?.into_keys().collect() } else { args.names };
-            if names.is_empty() {
-                return Err(Failure::new("there is no backup target to check").hint("hoist backup target add adds one"));
-            }
-            each(cx, &names, |name| async move {
-                cx.printer.say(format!("Reading all data of {name}"));
-                cx.client.post(format!("{}/check", target_path(name))).done().await?;
+        BackupCommand::Restore(args) => restore(cx, args).await,
+        BackupCommand::Drill(args) => {
+            let settings = DrillPolicy { cron: None, command: args.command, timeout: args.timeout };
+            let request = cx.client.post(format!("{}/drill", backups_path(&args.service))).json(&settings)?;
+            follow(cx, "drill", &args.service, request.lines()).await
+        }
+        BackupCommand::Ps(args) => ps(cx, args).await,
+        BackupCommand::Cancel(args) => {
+            each(cx, &args.names, |name| async move {
+                cx.client.post(format!("/hoist/v1/backup-jobs/{}/cancel", path_segment(name))).done().await?;
                 Ok(name.to_owned())
             })
             .await
         }
-        BackupCommand::Restore(args) => restore(cx, args).await,
     }
-}
-
-async fn add_target(cx: &Context, args: TargetAddArgs) -> CommandResult {
-    let key = args
-        .key_stdin
-        .then(hoist_toolbox::text_file::read_stdin)
-        .transpose()?
-        .map(|key| SecretText(key.trim().to_owned()));
-    let variables = BackupTarget::VARIABLES.iter().filter(|_| args.address.starts_with("s3"));
-    let variables =
-        variables.filter_map(|name| Some(((*name).to_owned(), SecretText(std::env::var(name).ok()?)))).collect();
-    let request =
-        cx.client.put(target_path(&args.name)).json(&NewBackupTarget { address: args.address, key, variables })?;
-    let added: AddedBackupTarget = request.read().await.map_err(|error| match args.key_stdin {
-        true => Failure::from(error),
-        false => Failure::from(error).hint("if the repository exists, give its key with --key-stdin"),
-    })?;
-    added.warnings.iter().for_each(|warning| cx.printer.warn(warning));
-    if let Some(key) = added.key {
-        cx.printer
-            .say("Store this key outside the cluster. It is not shown again, and no backup can be read without it.");
-        cx.printer.line(key.0)?;
-    }
-    Ok(Exit::OK)
 }
 
 async fn ls(cx: &Context, args: BackupLsArgs) -> CommandResult {
     let request = cx.client.get("/hoist/v1/backups").query_opt("volume", args.volume).query_opt("target", args.from);
+    let listed = match request.flag("warnings", true).read().await? {
+        ListResponse::Plain(backups) => BackupList { backups, warnings: Vec::new() },
+        ListResponse::WithWarnings(listed) => listed,
+    };
+
     let row = |backup: BackupSummary| {
+        let origin = if backup.is_own { format!("{} (own)", backup.origin) } else { backup.origin };
         ListRow::new()
             .set("ID", format!("{:.8}", backup.id))
             .set("Volume", backup.volume)
             .set("Time", time::rfc3339(backup.time.as_second()))
             .set("Target", backup.target)
             .set("Content", if backup.is_dump { "dump" } else { "files" })
+            .set("Size", backup.bytes.map(format_bytes).unwrap_or_default())
+            .set("Node", backup.node)
+            .set("Origin", origin.trim_start())
+            .set("State", backup.state.to_string())
     };
-    let rows = request.read::<Vec<BackupSummary>>().await?.into_iter().map(row).collect();
-    BACKUP_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    BACKUP_LIST.print(
+        cx.printer,
+        args.format.format.as_deref(),
+        args.quiet,
+        false,
+        listed.backups.into_iter().map(row).collect(),
+    )?;
+
+    listed.warnings.iter().for_each(|warning| cx.printer.warn(warning));
+    Ok(Exit::OK)
+}
+
+async fn ps(cx: &Context, args: BackupPsArgs) -> CommandResult {
+    let mut jobs: Vec<BackupJobSummary> = cx.client.get("/hoist/v1/backup-jobs").read().await?;
+    jobs.retain(|job| args.all || !job.phase.is_final());
+
+    let row = |job: BackupJobSummary| {
+        let VolumeProgress { state, done, total } = job.progress;
+        let detail = match total {
+            0 => job.message.replace(char::is_control, " "),
+            _ => format!("{} of {}", format_bytes(done), format_bytes(total)),
+        };
+        ListRow::new()
+            .set("ID", job.id.short())
+            .set("Kind", job.kind)
+            .set("Subject", job.subject)
+            .set("Started", time::ago(job.created.as_second()))
+            .set("State", state)
+            .set("Detail", detail)
+    };
+    JOB_LIST.print(
+        cx.printer,
+        args.format.format.as_deref(),
+        args.quiet,
+        false,
+        jobs.into_iter().map(row).collect(),
+    )?;
     Ok(Exit::OK)
 }
 
@@ -126,8 +154,9 @@ async fn restore(cx: &Context, args: BackupRestoreArgs) -> CommandResult {
             .and_then(|seconds| Timestamp::from_second(seconds).ok())
             .ok_or_else(|| Failure::usage(format!("--at: {text} is out of range")))
     };
-    let options =
-        RestoreOptions { at: args.at.map(timestamp).transpose()?, from: args.from, name: args.name, node: args.node };
-    let request = cx.client.post(format!("/hoist/v1/backups/{}/restore", path_segment(&args.volume))).json(&options)?;
-    follow(cx, "restore", options.name.as_ref().unwrap_or(&args.volume), request.lines().await?).await
+    let BackupRestoreArgs { volume, at, name, from, node, origin, only, salvage } = args;
+    let options = RestoreOptions { at: at.map(timestamp).transpose()?, from, name, node, origin, only, salvage };
+
+    let request = cx.client.post(format!("{}/restore", backups_path(&volume))).json(&options)?;
+    follow(cx, "restore", options.name.as_ref().unwrap_or(&volume), request.lines()).await
 }

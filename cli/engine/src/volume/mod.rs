@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod backup;
+pub mod backup_target;
 pub mod create;
 pub mod deleted;
 pub mod forget;

@@ -21,6 +21,9 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
             continue;
         }
         let mut spec = with_present_networks(tables, spec.clone());
+        if let Some(there) = there {
+            spec = spec.with_backups_of(&there.spec);
+        }
         if let Some(missing) = missing_record(tables, &spec.task) {
             let service = revisions::key(&spec);
             return Err(ControlError::Refused(format!("service {service} needs {missing}, which no longer exists")));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{
     id::VolumeId,
-    label::CONFIG_HASH,
     protocol::Protocol,
     spec::{BackupPolicy, ClusterVolume, PlanAction, RecordMeta, ResourceKind, Task, VolumeSpec},
 };
@@ -24,6 +23,13 @@ fn was_removed(planner: &ProjectPlanner<'_>, volume: &ClusterVolume) -> bool {
         && !is_template(&volume.spec.name)
         && volume.nodes.iter().all(|node| planner.known.asked.as_ref() == Some(node))
         && !planner.tables.tasks().iter().any(|task| is_user(task))
+}
+
+/// Returns what only a new volume could change. Its hash would also count other keys of the file, such as misspelt ones.
+fn definition(spec: &VolumeSpec) -> VolumeSpec {
+    let mut definition = spec.clone();
+    definition.labels.retain(|label, _| !VolumeSpec::is_setting(label) && !label.starts_with("com.docker.compose."));
+    definition
 }
 
 /// Plans the volumes. A volume whose definition changed is kept, so that its data is not lost.
@@ -141,7 +147,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                 there.id.clone()
             }
             Some(there) => {
-                if there.spec.labels.get(CONFIG_HASH) != wanted.spec.labels.get(CONFIG_HASH) {
+                if definition(&there.spec) != definition(&wanted.spec) {
                     planner.warn(format!(
                         "volume {name:?} exists with a different definition and is kept as it is, with its data; \
                          remove it to have it recreated"

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::spec::{
-    Constraint, EndpointMode, ExclusiveTasks, PublishMode, RebalancePolicy, RestartCondition, ServiceSpec,
-    UpdateConfig, VolumePolicy,
+    BackupPolicy, Constraint, EndpointMode, ExclusiveTasks, PublishMode, RebalancePolicy, RestartCondition,
+    ServiceSpec, UpdateConfig, VolumePolicy,
 };
 
 use crate::control::ControlError;
@@ -28,6 +28,9 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ControlError> {
     }
     if let Err(why) = VolumePolicy::of_labels(&spec.labels) {
         return refuse(why.to_string());
+    }
+    if let Err(why) = BackupPolicy::of_service(&spec.name, &spec.labels) {
+        return refuse(format!("invalid labels {}*: {why}", BackupPolicy::LABEL_PREFIX));
     }
     if let Err(why) = ExclusiveTasks::of_labels(&spec.labels) {
         return refuse(why.to_string());

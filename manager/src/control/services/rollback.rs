@@ -80,7 +80,7 @@ pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, located: Option<TaskSpec
     }
     let mut service = there.clone();
     service.previous = Some(Box::new(there.spec.clone()));
-    service.spec = (**previous).clone();
+    service.spec = (**previous).clone().with_backups_of(&there.spec);
     if let Some(located) = located {
         (service.spec.task.image, service.spec.task.mount_images) = (located.image, located.mount_images);
     }

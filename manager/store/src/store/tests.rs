@@ -51,6 +51,7 @@ pub(crate) fn task(service: &Service) -> Task {
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
+        is_recovered: false,
     }
 }
 
@@ -253,6 +254,7 @@ fn cluster(protocol: Protocol) -> Cluster {
         pki: None,
         protocol,
         mesh_by_hand: false,
+        generations: Vec::new(),
     }
 }
 

@@ -244,6 +244,10 @@ pub struct SessionRequest {
     /// JSON: the owners of all its claims, so that no task is placed by an outdated one. Empty from older agents.
     #[prost(bytes = "vec", tag = "8")]
     pub claim_owners: ::prost::alloc::vec::Vec<u8>,
+    /// A number on the node's disk that grows while the node is in use, so that an old copy of the disk can be recognised.
+    /// 0 if it is not known.
+    #[prost(uint64, tag = "9")]
+    pub disk_age: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionMessage {
@@ -275,6 +279,9 @@ pub struct HeartbeatRequest {
     /// JSON of a list of TaskId and DeviceUse: how much tasks have used their devices so far; empty if none has any.
     #[prost(bytes = "vec", tag = "2")]
     pub uses: ::prost::alloc::vec::Vec<u8>,
+    /// As in SessionRequest.
+    #[prost(uint64, tag = "3")]
+    pub disk_age: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeartbeatResponse {

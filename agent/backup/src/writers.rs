@@ -1,0 +1,85 @@
+//! The containers that can write to a volume or a path.
+
+use std::{collections::BTreeMap, path::Path};
+
+use hoist_engine::{Container, ContainerListOptions, Engine, FrozenContainers};
+use hoist_proto::{clock::Timestamp, spec::Mount};
+use hoist_toolbox::blocking;
+
+use crate::BackupError;
+
+/// Returns the containers that mount a volume, or can write in or around a path; also those that do not run.
+async fn users_of(engine: &Engine, sources: &[String]) -> Result<Vec<Container>, BackupError> {
+    let mut containers = engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await?;
+    let volumes = engine.volumes().clone();
+    let sources = sources.to_vec();
+    // Looking at another container's path may hang, so that is only done where it matters.
+    let has_paths = sources.iter().any(|source| source.starts_with('/'));
+
+    let uses = move |point: &hoist_engine::MountPoint| {
+        let source = point.name.clone().unwrap_or_else(|| point.source.clone());
+        let is_named = point.name.is_some() && sources.contains(&source);
+
+        let mount = Mount { kind: point.kind, source: Some(source), read_only: !point.read_write, ..Mount::default() };
+        let written = has_paths.then(|| volumes.written_data(&mount)).flatten();
+        is_named || written.is_some_and(|data| sources.iter().any(|source| overlap(source, &data.source)))
+    };
+    Ok(blocking(move || {
+        containers.retain(|container| container.mounts.iter().any(&uses));
+        containers
+    })
+    .await)
+}
+
+fn overlap(one: &str, other: &str) -> bool {
+    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
+}
+
+fn is_running(container: &Container) -> bool {
+    container.state.pid.is_some() && container.state.status.is_up()
+}
+
+pub(crate) async fn running_users(engine: &Engine, source: &str) -> Result<Vec<Container>, BackupError> {
+    Ok(users_of(engine, &[source.to_owned()]).await?.into_iter().filter(is_running).collect())
+}
+
+pub(crate) struct FrozenWriters {
+    containers: FrozenContainers,
+    sources: Vec<String>,
+    /// These two show whether a container was started since.
+    starts: BTreeMap<String, Timestamp>,
+    mount_count: u64,
+}
+
+fn starts_of(users: &[Container]) -> BTreeMap<String, Timestamp> {
+    users.iter().filter_map(|user| Some((user.id.to_string(), user.state.started_at?))).collect()
+}
+
+fn mount_count(engine: &Engine, sources: &[String]) -> u64 {
+    sources.iter().map(|source| engine.volumes().mount_count(source)).sum()
+}
+
+impl FrozenWriters {
+    pub(crate) async fn freeze(engine: &Engine, sources: Vec<String>) -> Result<Self, BackupError> {
+        let mount_count = mount_count(engine, &sources);
+        let users = users_of(engine, &sources).await?;
+        let starts = starts_of(&users);
+
+        let engine = engine.clone();
+        let running: Vec<String> = users.into_iter().filter(is_running).map(|user| user.id.to_string()).collect();
+        let containers = blocking(move || engine.freeze(running)).await.map_err(BackupError::Freeze)?;
+        Ok(Self { containers, sources, starts, mount_count })
+    }
+
+    /// Fails if another container could write meanwhile.
+    pub(crate) async fn thaw(self, engine: &Engine) -> Result<(), BackupError> {
+        blocking(move || drop(self.containers)).await;
+
+        let starts = starts_of(&users_of(engine, &self.sources).await?);
+        let has_started = starts.iter().any(|(id, time)| self.starts.get(id) != Some(time));
+        if has_started || mount_count(engine, &self.sources) != self.mount_count {
+            return Err(BackupError::StartedMeanwhile);
+        }
+        Ok(())
+    }
+}

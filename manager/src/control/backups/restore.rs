@@ -1,0 +1,185 @@
+//! A restore: everything is downloaded and verified first, and only then is anything replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use hoist_proto::{
+    id::{NodeId, TaskId},
+    spec::{
+        BackupJob, BackupPhase, DataKind, RestoredPart, Task, TaskState, VolumeStep, VolumeStepError,
+        backup_step::{DownloadSnapshot, InstallDownloads, InstalledData},
+    },
+};
+use hoist_store::{StoreError, Tx};
+use hoist_toolbox::chain;
+
+use super::{
+    destination::{check_no_remote_writer, owner_tasks},
+    jobs,
+    runner::{JobRun, RETRY_DELAY, abandonment},
+    session::{BackupNodes, JobError, STALL_TIMEOUT, is_older},
+    subject::list,
+};
+use crate::{
+    claims,
+    control::replaced_copies::{note_holder, note_restored_volume},
+};
+
+impl<N: BackupNodes> JobRun<'_, N> {
+    pub(super) async fn download(&self, salvages: bool) -> Result<(), JobError> {
+        let parts = self.job.restored_parts();
+        let interrupted = self.change(|tx, job| {
+            let is_in_the_way = |other: &BackupJob| {
+                other.phase == BackupPhase::Thinning && other.targets.iter().any(|target| job.targets.contains(target))
+            };
+            Ok(jobs::cancel_all(tx, "a restore needs its target", is_in_the_way)?)
+        });
+        interrupted.await?;
+        self.enter_after_thinning(BackupPhase::Reading).await?;
+
+        for restored in parts {
+            if self.view(|tables| is_older(tables, &restored.node)) {
+                continue;
+            }
+            let call = DownloadSnapshot {
+                target: self.control.backup_target(&restored.target)?,
+                snapshot: restored.snapshot.id.clone(),
+                destination: Some(restored.destination.clone()),
+                salvages,
+            };
+            if let Some(damage) = self.session.ask(&restored.node, call, STALL_TIMEOUT).await? {
+                self.warn(vec![format!("some files are missing or have gaps: {damage}")]).await?;
+            }
+        }
+
+        let board = &self.control.inner.backups;
+        self.change(|tx, job| {
+            if !board.is_awaited(&job.id) {
+                return Err(abandonment());
+            }
+            parts.iter().try_for_each(|restored| check_no_remote_writer(tx, restored))?;
+
+            let sources: BTreeSet<&String> = parts.iter().map(|restored| &restored.destination.source).collect();
+            let reads_them = |other: &BackupJob| {
+                other.phase != BackupPhase::Waiting
+                    && other.backed_up_parts().iter().any(|covered| sources.contains(&covered.part.source))
+            };
+            jobs::cancel_all(tx, "a restore has replaced its data", reads_them)?;
+            job.phase = BackupPhase::Installing;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Ends the job. It fails only if that cannot be recorded.
+    pub(super) async fn install(&self) -> Result<(), JobError> {
+        let mut by_node: BTreeMap<&NodeId, Vec<&RestoredPart>> = BTreeMap::new();
+        for restored in self.job.restored_parts() {
+            by_node.entry(&restored.node).or_default().push(restored);
+        }
+        let installing: Vec<_> = by_node.iter().map(|(node, parts)| self.install_on(node, parts)).collect();
+        let answers = join_all(installing).await;
+
+        self.change(|tx, job| {
+            let mut done = Vec::new();
+            let mut failures = Vec::new();
+            for ((node, parts), answer) in by_node.iter().zip(answers) {
+                match answer {
+                    Ok(installed) => {
+                        record(tx, node, parts, &installed)?;
+                        done.push(describe(parts, &installed, job.restored_parts().len() > 1));
+                    }
+                    Err(error) => failures.push(chain(&error)),
+                }
+            }
+
+            job.phase = if failures.is_empty() { BackupPhase::Succeeded } else { BackupPhase::Failed };
+            job.message = [failures, done].concat().join("\n");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Asks until the node answers or is removed, since it may have replaced the files without saying so.
+    async fn install_on(&self, node: &NodeId, parts: &[&RestoredPart]) -> Result<InstalledData, JobError> {
+        if self.view(|tables| is_older(tables, node)) {
+            return self.restore_on_older(node, parts).await;
+        }
+
+        loop {
+            match self.session.ask(node, InstallDownloads { count: parts.len() }, STALL_TIMEOUT).await {
+                Err(error @ (JobError::Step(VolumeStepError::NoAnswer { .. }) | JobError::Stalled { .. })) => {
+                    tracing::debug!(%error, "a restore waits for its node");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn restore_on_older(&self, node: &NodeId, parts: &[&RestoredPart]) -> Result<InstalledData, JobError> {
+        let mut installed = InstalledData::default();
+        for RestoredPart { target, snapshot, destination, .. } in parts {
+            let step = VolumeStep::Restore {
+                volume: destination.source.clone(),
+                target: self.control.backup_target(target)?,
+                snapshot: snapshot.id.clone(),
+                may_replace: destination.may_replace,
+                generation: destination.generation,
+            };
+            installed.in_trash.extend(self.session.ask_older::<Option<String>>(node, step).await?);
+        }
+        Ok(installed)
+    }
+}
+
+/// Makes the services go where their data is now.
+fn record(
+    tx: &mut Tx<'_>,
+    node: &NodeId,
+    parts: &[&RestoredPart],
+    installed: &InstalledData,
+) -> Result<(), StoreError> {
+    for RestoredPart { destination, snapshot, .. } in parts {
+        match destination.kind {
+            DataKind::Volume if destination.generation > 0 => {
+                note_restored_volume(tx, &destination.source, node, destination.generation)?
+            }
+            DataKind::Volume => note_holder(tx, &destination.source, node)?,
+            _ => {}
+        }
+
+        // Its container is on the former node, or was created with another anonymous volume.
+        let is_outdated = |task: &&Task| match task.node.as_ref() == Some(node) {
+            true => destination.kind == DataKind::AnonymousVolume,
+            false => task.slot != 0 && !destination.claims.is_empty(),
+        };
+        let outdated: Vec<TaskId> =
+            owner_tasks(tx, &snapshot.note.part).into_iter().filter(is_outdated).map(|task| task.id.clone()).collect();
+        for id in outdated {
+            tx.modify::<Task>(&id, |task| task.desired = task.desired.max(TaskState::Shutdown))?;
+        }
+    }
+
+    installed.claims.iter().try_for_each(|claim| claims::record::note_restored(tx, node, claim.clone()))
+}
+
+fn describe(parts: &[&RestoredPart], installed: &InstalledData, has_several: bool) -> String {
+    let moments = list(parts.iter().map(|restored| format!("{:.0}", restored.snapshot.note.set.moment)));
+    let name = |restored: &&RestoredPart| match restored.destination.kind {
+        DataKind::Directory | DataKind::File => restored.destination.source.clone(),
+        _ => restored.snapshot.note.part.series(),
+    };
+
+    let mut text = format!("Restored as of {moments}");
+    if has_several || parts.iter().any(|restored| restored.destination.kind != DataKind::Volume) {
+        text += &format!(" ({})", list(parts.iter().map(name)));
+    }
+    if !installed.in_trash.is_empty() {
+        text += &format!("; the replaced files stay in {} for a day", installed.in_trash.join(" and "));
+    }
+    if !installed.set_aside.is_empty() {
+        text += &format!("; what was there stays in {} until you remove it", installed.set_aside.join(" and "));
+    }
+    text
+}

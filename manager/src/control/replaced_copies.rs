@@ -1,0 +1,109 @@
+//! The copies of a volume that a restore on another node has replaced.
+
+use std::collections::BTreeSet;
+
+use hoist_proto::{
+    id::NodeId,
+    spec::{ClusterVolume, NodeState, VolumeStep},
+};
+use hoist_store::{StoreError, Tables, Tx};
+
+use super::{ControlApi, ControlError, VolumeNodes, VolumeWorkError};
+use crate::{
+    claims,
+    placement::{inventory, moves, volumes::noted},
+};
+
+/// Returns the nodes that are away with the copy of a volume that a restore on this node replaces.
+fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId) -> Vec<NodeId> {
+    let is_down = |id: &&NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Down);
+    let down = inventory::holders(tables, name).next_back().filter(|holder| *holder != node).filter(is_down);
+
+    let claimed = claims::on_source(tables, name).into_iter().map(|record| &record.node);
+    let removed = claimed.filter(|id| tables.nodes().get(id).is_none());
+    down.into_iter().chain(removed).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Records that a node has a volume that was restored there, so that tasks go there at once.
+pub(super) fn note_restored_volume(
+    tx: &mut Tx<'_>,
+    name: &str,
+    node: &NodeId,
+    generation: u64,
+) -> Result<(), StoreError> {
+    let replaced = replaced_by_restore(tx, name, node);
+    note_holder(tx, name, node)?;
+    let Some(id) = tx.volumes().named(name).map(|volume| volume.id.clone()) else { return Ok(()) };
+
+    tx.modify::<ClusterVolume>(&id, |volume| {
+        volume.generations.extend((generation > 0).then(|| (node.clone(), generation)));
+        volume.replaced_on.retain(|other| !replaced.contains(other));
+        volume.replaced_on.extend(replaced.iter().cloned());
+    })?;
+    for other in &replaced {
+        moves::stop_users(tx, other, &[name.to_owned()])?;
+    }
+    claims::record::end_lost(tx, |_, data| data.source == name).map(drop)
+}
+
+/// The same for the copy of one replica, which outdates no other.
+pub(super) fn note_holder(tx: &mut Tx<'_>, name: &str, node: &NodeId) -> Result<(), StoreError> {
+    let mut volume = match tx.volumes().named(name) {
+        Some(volume) => (**volume).clone(),
+        None if tx.nodes().len() > 1 => noted(name.to_owned(), None, node),
+        None => return Ok(()),
+    };
+
+    if !volume.nodes.contains(node) {
+        volume.nodes.push(node.clone());
+    }
+    volume.vanished_from = None;
+    volume.replaced_on.retain(|other| other != node);
+    tx.put(volume)
+}
+
+impl ControlApi {
+    /// Records that a node has taken a volume out of its trash.
+    #[hoist_toolbox::boxed]
+    pub async fn note_undeleted_volume(&self, name: &str, node: &NodeId) -> Result<(), ControlError> {
+        Ok(self.inner.store.update(|tx| note_restored_volume(tx, name, node, 0)).await?)
+    }
+
+    /// Returns the replaced copies whose nodes are back.
+    pub fn replaced_copies(&self) -> Vec<(String, NodeId)> {
+        self.inner.store.view(|tables| {
+            let names = tables.volumes().iter().map(|volume| &volume.spec.name);
+            names
+                .flat_map(|name| inventory::replaced_copies(tables, name).map(|node| (name.clone(), node.clone())))
+                .collect()
+        })
+    }
+
+    /// Gives a replaced copy another name, so that nothing mounts it and nothing is lost. It can be repeated after an error.
+    pub async fn set_copy_aside(
+        &self,
+        name: &str,
+        node: &NodeId,
+        nodes: &impl VolumeNodes,
+    ) -> Result<(), VolumeWorkError> {
+        let volumes = [name.to_owned()];
+        let stop = self.inner.store.update(|tx| moves::stop_users(tx, node, &volumes).map_err(ControlError::from));
+        stop.await?;
+        self.wait_for_stopping_users(node, &volumes).await?;
+
+        let new_name = format!("{name}-replaced-{}", self.inner.store.clock().now().strftime("%Y%m%d-%H%M%S"));
+        nodes.step(node, VolumeStep::SetAside { volume: name.to_owned(), new_name: new_name.clone() }).await?;
+        tracing::info!(volume = name, %node, new_name, "set a replaced copy aside");
+
+        let update = self.inner.store.update(|tx| {
+            let Some(id) = tx.volumes().named(name).map(|volume| volume.id.clone()) else { return Ok(()) };
+            let forget = |volume: &mut ClusterVolume| {
+                volume.nodes.retain(|other| other != node);
+                volume.replaced_on.retain(|other| other != node);
+                volume.generations.remove(node);
+            };
+            tx.modify::<ClusterVolume>(&id, forget).map_err(ControlError::from)
+        });
+        Ok(update.await?)
+    }
+}
