@@ -34,6 +34,7 @@ pub use settings::DaemonSettings;
 use std::sync::Arc;
 
 use hoist_cli::DaemonFlags;
+use hoist_toolbox::supervise;
 use ready::ReadyPipe;
 
 /// Runs the daemon until it is stopped.
@@ -180,9 +181,10 @@ async fn serve(
     for listener in listeners {
         servers.spawn_on(hoist_api::serve(listener, router.clone(), stop.clone()), requests);
     }
-    let measuring = tokio::spawn(measure(components.state.engine.devices().clone()));
+    let devices = components.state.engine.devices().clone();
+    let measuring = tokio::spawn(supervise("devices", move || measure(devices.clone())));
     let reloading = tokio::spawn(reload::on_hangup(flags, settings.clone(), components.state.clone(), hangups));
-    let giving_back = tokio::spawn(give_memory_back());
+    let giving_back = tokio::spawn(supervise("memory", give_memory_back));
     names::take_over(&roots.run);
     ready.ready();
     service::notify_state("READY=1");

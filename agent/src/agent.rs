@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hoist_toolbox::supervise;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -46,8 +47,11 @@ impl Agent {
         machine.agent_started().await;
         machine.restore_secrets().await;
         let keeper = worker.clone();
-        loops.spawn(async move { keeper.run_save_loop().await });
-        loops.spawn(session::run(config.dispatchers, config.node, worker, cancel.clone()));
+        loops.spawn(async move { supervise("saving assignments", || keeper.run_save_loop()).await });
+        let ending = cancel.clone();
+        let run_sessions =
+            move || session::run(config.dispatchers.clone(), config.node.clone(), worker.clone(), ending.clone());
+        loops.spawn(supervise("session", run_sessions));
         Self { machine, cancel, loops, _ends: ends }
     }
 

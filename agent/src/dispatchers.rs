@@ -74,3 +74,27 @@ impl Dispatchers for SingleDispatcher {
         Box::pin(std::future::pending())
     }
 }
+
+/// For a node that cannot call its managers, because its keys are locked or damaged.
+#[derive(Debug, Clone)]
+pub struct NoDispatcher;
+
+impl Dispatchers for NoDispatcher {
+    fn next(&self) -> ManagerConnection {
+        ManagerConnection::new(tower::service_fn(|_| std::future::pending()))
+    }
+
+    fn ended(&self, _: &Status) -> bool {
+        false
+    }
+
+    fn heard(&self, _: SessionMessage) {}
+
+    fn tls(&self) -> Option<NodeTls> {
+        None
+    }
+
+    fn changed(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(std::future::pending())
+    }
+}

@@ -25,8 +25,8 @@ pub enum IdentityError {
 pub fn node_id(data_root: &Path) -> Result<NodeId, IdentityError> {
     let dir = data_root.join("agent");
     let path = dir.join("node-id");
-    match fs_err::read_to_string(&path) {
-        Ok(text) => text.trim().parse().map_err(|_| IdentityError::Malformed { path }),
+    match fs_err::read(&path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| IdentityError::Malformed { path }),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let id = NodeId::random();
             write(&path, id.as_str().as_bytes())?;
@@ -46,6 +46,11 @@ pub fn set_node_id(data_root: &Path, id: &NodeId) -> Result<(), IdentityError> {
         write(&dir.join(FORMER_IDS_FILE), ids.join("\n").as_bytes())?;
     }
     Ok(write(&dir.join("node-id"), id.as_str().as_bytes())?)
+}
+
+/// Keeps a copy of a machine from taking the place of its original when it joins.
+pub fn forget_former_ids(data_root: &Path) -> Result<(), IdentityError> {
+    Ok(write(&data_root.join("agent").join(FORMER_IDS_FILE), b"")?)
 }
 
 /// Returns the node's former ids, newest first. A cluster uses them to recognise a machine that has rejoined.

@@ -32,8 +32,8 @@ mod worker;
 
 pub use agent::Agent;
 pub use config::NodeConfig;
-pub use dispatchers::{Dispatchers, ManagerConnection, SingleDispatcher, connection};
+pub use dispatchers::{Dispatchers, ManagerConnection, NoDispatcher, SingleDispatcher, connection};
 pub use engine::{AgentConfig, ImageNodes, NoImageNodes};
-pub use identity::{IdentityError, forget_cluster, node_id, set_node_id};
+pub use identity::{IdentityError, forget_cluster, forget_former_ids, node_id, set_node_id};
 pub use machine::Machine;
 pub use overlay::NetworkChanges;

@@ -36,6 +36,9 @@ pub trait Machine: Containers {
     /// Reads the assignments that were saved last, if there are any.
     async fn load(&self) -> io::Result<Option<Vec<u8>>>;
 
+    /// Called with all assignments. If the saved ones were lost, nothing else would stop the tasks that only they had.
+    async fn stop_forgotten_tasks(&self) {}
+
     /// Saves the assignments, for the next agent on this machine.
     async fn save(&self, assignments: Vec<u8>) -> io::Result<()>;
 

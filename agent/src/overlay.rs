@@ -114,6 +114,11 @@ impl OverlayMembership {
         self.members.values().any(|member| member.id == task.as_str() && member.service.is_some())
     }
 
+    /// Returns the members to which services send new connections.
+    pub(crate) fn serving_members(&self) -> Vec<NetworkMember> {
+        self.members.values().filter(|member| member.serving && member.service.is_some()).cloned().collect()
+    }
+
     /// Returns all members and services of one network.
     pub(crate) fn members_and_services(&self, network: &NetworkId) -> (Vec<NetworkMember>, Vec<VirtualService>) {
         let members = self.members.values().filter(|member| member.network == *network).cloned().collect();

@@ -57,6 +57,7 @@ pub(crate) struct WorkerInner {
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
     tasks: Mutex<TaskLoops>,
+    clearing: Mutex<BTreeSet<String>>,
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
     /// Whether a manager has sent this node's assignments since the agent started. Not a `watch` channel, which wakes
@@ -110,6 +111,7 @@ impl Worker {
             withdrawals: WithdrawalClient::default(),
             cancel,
             tasks: Mutex::default(),
+            clearing: Mutex::default(),
             changed: Notify::new(),
             confirmed: CancellationToken::new(),
             started: Instant::now(),
@@ -140,6 +142,11 @@ impl Worker {
 
     pub(crate) fn progress(&self) -> &ProgressPublisher {
         &self.inner.progress
+    }
+
+    /// Returns the names of the containers that are being removed because the managers do not know their tasks.
+    pub(crate) fn clearing(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.inner.clearing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tasks(&self) -> MutexGuard<'_, TaskLoops> {
@@ -254,6 +261,7 @@ impl Worker {
         drop(order);
         if complete {
             machine.restore_secrets().await;
+            machine.stop_forgotten_tasks().await;
             self.inner.confirmed.cancel();
         }
         // Runs alongside the removals below, because an old network of the same name may have to be removed first.

@@ -229,8 +229,12 @@ impl SimulatedNode {
     fn new(node: &NodeId, issuer: Option<&CertificateIssuer>) -> Self {
         let credentials = issuer.map(|issuer| {
             let key = NodeKey::generate().unwrap();
-            let subject =
-                CertificateSubject { node: node.clone(), cluster: issuer.cluster.clone(), role: Role::Worker };
+            let subject = CertificateSubject {
+                node: node.clone(),
+                cluster: issuer.cluster.clone(),
+                role: Role::Worker,
+                generation: 0,
+            };
             let (now, life) = (clock::system().now(), Duration::from_secs(90 * 86_400));
             let chain = issuer.authority.issue(&key.request().unwrap(), &subject, now, life).unwrap();
             (key.pem(), chain, issuer.roots.clone())

@@ -1,17 +1,19 @@
 //! A snapshot of a cluster's state, from which a new manager restores the cluster.
 
-use hoist_link::{CertificateSubject, UnlockKey};
+use std::path::Path;
+
+use hoist_link::UnlockKey;
 use hoist_proto::{
     clock::SharedClock,
     id::NodeId,
-    spec::{Cluster, Node, Role},
-    wire::Certificate,
+    spec::{BackupJob, Cluster, Job, JobState, Node, Role},
+    wire::{Certificate, ManagerAddress},
 };
-use hoist_store::{InMemoryProposer, Store, Tx, encode_snapshot};
+use hoist_store::{InMemoryProposer, Store, StoreError, Tx, encode_snapshot};
 
 use crate::{
-    ca,
-    control::{ControlApi, ControlError, drop_managers_but},
+    ManagerError, ca,
+    control::{ControlApi, ControlError, begin_generation},
 };
 
 /// The name under which the key seals snapshots.
@@ -55,13 +57,42 @@ impl ClusterBackup {
         Ok(Self { store, index, cluster: (*cluster).clone(), clock })
     }
 
+    /// Reads the log of a manager that does not run. Returns the record of that manager too.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read; `None` if there is none, or it lacks these records.
+    pub fn of_log(
+        dir: &Path,
+        key: Option<&[u8; 32]>,
+        clock: SharedClock,
+    ) -> Result<Option<(Self, Node)>, ManagerError> {
+        let store = Store::new(clock.clone());
+        let Some(raft_id) = hoist_raft::read_log(dir, key, &store)? else { return Ok(None) };
+
+        let found = store.view(|tables| {
+            let cluster = tables.cluster()?;
+            let is_own =
+                |node: &Node| cluster.pki.is_none() || node.raft.as_ref().is_some_and(|raft| raft.id == raft_id);
+            Some((Cluster::clone(cluster), Node::clone(tables.nodes().iter().find(|node| is_own(node))?)))
+        });
+        Ok(found.map(|(cluster, node)| (Self { index: store.index(), store, cluster, clock }, node)))
+    }
+
+    pub fn managers(&self) -> Vec<ManagerAddress> {
+        self.store.view(crate::peers::managers)
+    }
+
+    /// Makes the certificates and tables that follow those of a new generation.
+    pub fn raise_generation(&mut self) {
+        self.cluster.generations.push(self.cluster.next_generation(self.clock.now()));
+    }
+
     /// Issues a manager's certificate, signed by the cluster's root.
     ///
     /// # Errors
     /// Fails if the request or the root's key is malformed.
     pub fn issue(&self, node: &NodeId, request: &[u8]) -> Result<Certificate, ControlError> {
-        let subject = CertificateSubject { node: node.clone(), cluster: self.cluster.id.clone(), role: Role::Manager };
-        Ok(ca::issue(&self.cluster, request, &subject, self.clock.now())?)
+        Ok(ca::issue(&self.cluster, request, node, Role::Manager, self.clock.now())?)
     }
 
     /// Returns the tables for the log of the cluster's only manager: the previous managers are lost, or have to join
@@ -74,11 +105,23 @@ impl ClusterBackup {
         let node = manager.id.clone();
         let change = |tx: &mut Tx<'_>| {
             tx.put(manager)?;
-            drop_managers_but(tx, &node)
+            hold_what_may_have_run(tx)?;
+            begin_generation(tx, &node, self.cluster.generation())
         };
         self.store.update(change).await.map_err(ControlError::from)?;
         Ok(self.store.view(|tables| encode_snapshot(tables, self.index + 1)))
     }
+}
+
+/// Nobody knows which of the jobs that waited have run since the snapshot, and none must run twice.
+fn hold_what_may_have_run(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+    let waiting = tx.jobs().iter().filter(|job| job.status.state == JobState::Pending && job.spec.replica.is_none());
+    for id in waiting.map(|job| job.id.clone()).collect::<Vec<_>>() {
+        tx.modify::<Job>(&id, |job| job.status.held = true)?;
+    }
+
+    let begun: Vec<_> = tx.open_backup_jobs().map(|job| job.id.clone()).collect();
+    begun.iter().try_for_each(|id| tx.remove::<BackupJob>(id))
 }
 
 impl ControlApi {

@@ -14,12 +14,15 @@ use tonic::{Code, Status};
 use super::{
     Member, MemberError, Supervisor, address,
     file::NodeFile,
-    renew,
-    running::{ManagerStartMode, dir, remove_cluster_data},
+    renew, repair,
+    running::{dir, remove_cluster_data},
 };
 
 /// How long the other nodes may take to admit this one, or to acknowledge that it leaves.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long a node that has just started waits for its session before it leaves.
+const ACCEPTANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parameters of `swarm init`.
 #[derive(Debug, Clone, Default)]
@@ -118,14 +121,30 @@ async fn force(supervisor: &mut Supervisor) -> Result<NodeId, MemberError> {
         return Err(MemberError::Invalid("this node is not a manager and does not have the cluster's state".into()));
     };
     supervisor.stop_node().await;
-    if let Err(error) = supervisor.start_node_with(ManagerStartMode::Forced).await {
+
+    let started = async {
+        prepare_forcing(&member)?;
+        supervisor.start_node().await
+    };
+    if let Err(error) = started.await {
         supervisor.restart_node().await;
         return Err(error);
     }
     if let Some(control) = member.control() {
-        control.drop_other_managers(&node).await?;
+        // A timeout is not a failure, as the cluster already exists.
+        let _ = tokio::time::timeout(FIRST_NODE_TIMEOUT, control.wait_for_node(&node)).await;
     }
     Ok(node)
+}
+
+fn prepare_forcing(member: &Member) -> Result<(), MemberError> {
+    let file = NodeFile::load(&dir(member))?.ok_or(MemberError::NotPart)?;
+    if repair::read_own_log(member)?.is_none() {
+        return Err(MemberError::Invalid(
+            "this manager has not received the cluster's state; choose another one".into(),
+        ));
+    }
+    NodeFile { forcing: true, ..file }.save(&dir(member))
 }
 
 /// Returns to a single-node cluster that others cannot join, and keeps the log.
@@ -287,7 +306,9 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
             (true, false) if now.locked => return Err(MemberError::Locked),
             _ => return Err(MemberError::NotPart),
         }
+        supervisor.stop_node().await;
         remove_cluster_data(&member).await?;
+        hoist_agent::set_node_id(&member.inner.parts.data_root, &NodeId::random())?;
         supervisor.restart_node().await;
         return Ok(());
     };
@@ -302,10 +323,15 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
             return Err(MemberError::NeedsForce(refusal(&member, managers.unwrap_or_default())));
         }
     }
-    if place.role == Role::Manager && !last {
+
+    // A copy would speak for its original.
+    let accepted = tokio::time::timeout(ACCEPTANCE_TIMEOUT, place.remotes.accepted());
+    if last || place.remotes.expelled().is_some() || accepted.await.is_err() {
+        tracing::info!("leaving the cluster without notifying its managers");
+    } else if place.role == Role::Manager {
         // Give up the vote while this manager still responds; otherwise its absence could cost the others their quorum.
         give_up_vote(&member).await;
-    } else if place.role == Role::Worker {
+    } else {
         let told = renew::call_leader(&place.remotes, Duration::from_secs(5), |mut client| async move {
             client.leave(LeaveRequest { force }).await
         });
@@ -316,6 +342,9 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
     supervisor.stop_node().await;
     remove_cluster_data(&member).await?;
     hoist_agent::set_node_id(&member.inner.parts.data_root, &NodeId::random())?;
+    if place.remotes.is_duplicate() {
+        hoist_agent::forget_former_ids(&member.inner.parts.data_root)?;
+    }
     supervisor.restart_node().await;
     Ok(())
 }

@@ -24,7 +24,9 @@ pub enum MemberError {
         "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it."
     )]
     Locked,
-    #[error("swarm could not be unlocked: invalid key provided")]
+    #[error(
+        "swarm could not be unlocked: invalid key provided; a manager that was locked or off when the key was rotated needs the earlier one"
+    )]
     WrongKey,
     #[error("swarm is not locked")]
     NotLocked,
@@ -44,6 +46,12 @@ pub enum MemberError {
     Identity(#[from] hoist_agent::IdentityError),
     #[error("{}: {reason}", path.display())]
     File { path: std::path::PathBuf, reason: String },
+    /// A file of the node's identity.
+    #[error(
+        "{} is damaged ({reason}): restore it, or run \"hoist swarm leave --force\" and join again; volumes and images are not affected",
+        path.display()
+    )]
+    Damaged { path: std::path::PathBuf, reason: String },
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }

@@ -29,6 +29,12 @@ pub struct NodeFile {
     /// Whether a backup of a cluster is being restored here. Until that is complete, there is no cluster to return to.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restoring: bool,
+    /// Whether this manager is being made the only one. The next start completes that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub forcing: bool,
+    /// The latest generation of the cluster that the node has heard of, if its certificate is of an earlier one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +67,8 @@ impl NodeFile {
             Err(err) => return Err(err.into()),
         };
         let wrong = |reason: String| MemberError::File { path: path.clone(), reason };
-        let file: Self = json::from_slice(&bytes).map_err(|err| wrong(format!("malformed: {err}")))?;
+        let damaged = |error| MemberError::Damaged { path: path.clone(), reason: format!("{error}") };
+        let file: Self = json::from_slice(&bytes).map_err(damaged)?;
         if file.format != NODE_FILE_FORMAT {
             return Err(wrong(format!("unsupported format {}: expected {NODE_FILE_FORMAT}", file.format)));
         }

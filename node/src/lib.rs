@@ -7,14 +7,17 @@
 
 mod address;
 mod change;
+mod disk_age;
 mod error;
 mod file;
+mod generation;
 mod images;
 mod lock;
 mod moved;
 mod node_api;
 mod remotes;
 mod renew;
+mod repair;
 mod restore;
 mod running;
 mod serve;
@@ -223,7 +226,7 @@ impl Member {
                     address: address::host(&place.address).to_owned(),
                     state: if expelled.is_some() { "error" } else { "active" },
                     manager: place.role == Role::Manager,
-                    error: expelled.unwrap_or(now.error),
+                    error: expelled.or_else(|| place.remotes.lasting_failure()).unwrap_or(now.error),
                     managers: place.remotes.managers(),
                 }
             }

@@ -73,10 +73,12 @@ impl Autolock {
         }
     }
 
-    /// Checks that both files can be read. Fails like [`open`](Self::open).
+    /// Checks that the unlock key is right. Fails like [`open`](Self::open).
+    ///
+    /// The log's key decides: after a power failure during a change, the node's may have another, and can be made again.
     pub fn check(&self) -> Result<(), MemberError> {
-        self.read(NODE_KEY_FILE)?;
-        self.read(LOG_KEY_FILE).map(drop)
+        let is_log_locked = std::fs::read(self.dir.join(LOG_KEY_FILE)).is_ok_and(|bytes| UnlockKey::is_locked(&bytes));
+        self.read(if is_log_locked { LOG_KEY_FILE } else { NODE_KEY_FILE }).map(drop)
     }
 
     /// Unlocks the file of the node's key.

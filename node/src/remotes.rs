@@ -5,6 +5,7 @@ use std::{
     path::PathBuf,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use hoist_agent::{Dispatchers, ManagerConnection, connection};
@@ -13,13 +14,16 @@ use hoist_manager::{LEADER_ADDRESS_KEY, LEADER_NODE_KEY};
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeTls, Role},
-    wire::{EXPELLED, ManagerAddress, SessionMessage},
+    wire::{EXPELLED, EXPELLED_DUPLICATE, ManagerAddress, SessionMessage},
 };
 use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
-use super::{Member, file::NodeFile};
+use super::{Member, disk_age::DiskAge, file::NodeFile};
+
+/// Longer than an election takes.
+const REPORTED_AFTER: Duration = Duration::from_secs(10);
 
 /// The known managers, and the leader's record of this node.
 pub struct Remotes {
@@ -33,6 +37,7 @@ pub struct Remotes {
     pub renew: Notify,
     /// This node's record, as the leader sent it.
     pub record: watch::Sender<Option<Arc<Node>>>,
+    pub disk_age: DiskAge,
 }
 
 struct RemotesState {
@@ -46,13 +51,34 @@ struct RemotesState {
     tried: usize,
     /// Why the managers permanently reject this node, if they do.
     expelled: Option<String>,
+    /// Whether the reason is that its original is connected.
+    is_duplicate: bool,
+    /// Since when it has no session, and why the last attempt has failed.
+    failure: Option<(Instant, String)>,
 }
 
 impl Remotes {
     pub fn new(link: NodeLink, dir: PathBuf, file: NodeFile, address: String, member: Member) -> Self {
-        let state =
-            Mutex::new(RemotesState { file, leader: None, next: 0, current: String::new(), tried: 0, expelled: None });
-        Self { member, link, dir, state, address, renew: Notify::new(), record: watch::Sender::new(None) }
+        let state = Mutex::new(RemotesState {
+            file,
+            leader: None,
+            next: 0,
+            current: String::new(),
+            tried: 0,
+            expelled: None,
+            is_duplicate: false,
+            failure: None,
+        });
+        Self {
+            disk_age: DiskAge::load(&dir),
+            member,
+            link,
+            dir,
+            state,
+            address,
+            renew: Notify::new(),
+            record: watch::Sender::new(None),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, RemotesState> {
@@ -62,6 +88,39 @@ impl Remotes {
     /// Returns why the managers permanently reject this node, if they do.
     pub fn expelled(&self) -> Option<String> {
         self.state().expelled.clone()
+    }
+
+    pub fn is_duplicate(&self) -> bool {
+        self.state().is_duplicate
+    }
+
+    /// Says why the node has been without a leader for a while, if it has.
+    pub fn lasting_failure(&self) -> Option<String> {
+        let (_, why) = self.state().failure.clone().filter(|(since, _)| since.elapsed() > REPORTED_AFTER)?;
+        Some(format!(
+            "this node reaches no leader: {why}. If the managers have new addresses or another root certificate, it has to join again"
+        ))
+    }
+
+    /// Waits until the managers have taken this machine for the node that it says it is.
+    pub async fn accepted(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.record.subscribe().wait_for(Option::is_some).await;
+    }
+
+    pub fn save_generation(&self, generation: u64) {
+        self.change_file(|file| file.generation = Some(generation));
+    }
+
+    fn change_file(&self, change: impl FnOnce(&mut NodeFile)) {
+        let mut state = self.state();
+        let before = state.file.clone();
+        change(&mut state.file);
+        if state.file != before
+            && let Err(error) = state.file.save(&self.dir)
+        {
+            tracing::error!(%error, "cannot save what the node knows about its managers");
+        }
     }
 
     /// Returns all known managers.
@@ -74,19 +133,10 @@ impl Remotes {
         if managers.is_empty() {
             return;
         }
-        let file = {
-            let mut state = self.state();
-            let mut managers: Vec<_> = managers.into_iter().map(Into::into).collect();
-            managers.sort_by(|a: &super::file::KnownManager, b| a.node.cmp(&b.node));
-            if state.file.managers == managers {
-                return;
-            }
-            state.file.managers = managers;
-            state.file.clone()
-        };
-        if let Err(error) = file.save(&self.dir) {
-            tracing::error!(%error, "cannot save the managers' addresses");
-        }
+
+        let mut managers: Vec<super::file::KnownManager> = managers.into_iter().map(Into::into).collect();
+        managers.sort_by(|a, b| a.node.cmp(&b.node));
+        self.change_file(|file| file.managers = managers);
     }
 }
 
@@ -110,7 +160,10 @@ impl Dispatchers for Remotes {
         let mut state = self.state();
         let text = |name: &str| why.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let hint = text(LEADER_NODE_KEY).and_then(|node| node.parse().ok()).zip(text(LEADER_ADDRESS_KEY));
-        if text(EXPELLED).is_some() {
+        let since = state.failure.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        state.failure = Some((since, why.message().to_owned()));
+        if let Some(reason) = text(EXPELLED) {
+            state.is_duplicate = reason == EXPELLED_DUPLICATE;
             state.expelled = Some(why.message().to_owned());
         }
         if why.code() == Code::Aborted {
@@ -141,6 +194,7 @@ impl Dispatchers for Remotes {
         {
             let mut state = self.state();
             (state.tried, state.expelled) = (0, None);
+            state.failure = None;
         }
         self.set_managers(news.managers);
         let credentials = self.link.credentials();
@@ -168,6 +222,10 @@ impl Dispatchers for Remotes {
         self.address.clone()
     }
 
+    fn disk_age(&self) -> u64 {
+        self.disk_age.seconds()
+    }
+
     fn tls(&self) -> Option<NodeTls> {
         let credentials = self.link.credentials();
         let identity = credentials.identity();
@@ -175,7 +233,7 @@ impl Dispatchers for Remotes {
             trust: credentials.roots_pem(),
             issuer: identity.issuer.clone(),
             issuer_key: identity.issuer_key.clone(),
-            generation: 0,
+            generation: identity.subject.generation,
         })
     }
 

@@ -92,9 +92,10 @@ pub async fn run(
             () = remotes.renew.notified() => {}
             () = tokio::time::sleep(wait) => {}
         }
-        let before = link.credentials().identity().subject.role;
+        let before = link.credentials().identity().subject.clone();
         let has_expired = link.credentials().identity().not_after <= clock.now();
-        let renewed = if has_expired && before == Role::Manager {
+        let renewed = if has_expired && before.role == Role::Manager && *link.generation().borrow() == before.generation
+        {
             renew_locally(&member, &link, &dir)
         } else {
             tokio::select! {
@@ -105,9 +106,10 @@ pub async fn run(
         match renewed {
             Ok(credentials) => {
                 let role = credentials.identity().subject.role;
+                let is_reinstated = role == Role::Manager && credentials.identity().subject != before;
                 tracing::info!(?role, "renewed the node's certificate");
                 link.replace(credentials);
-                if role != before {
+                if role != before.role || is_reinstated {
                     // The supervisor ends this loop and starts another one.
                     let _ = wishes.send(MembershipCommand::Restart).await;
                 }
@@ -150,6 +152,11 @@ async fn renew(member: &Member, remotes: &Remotes, dir: &Path) -> Result<NodeCre
 /// demotion, it never stops in between.
 #[hoist_toolbox::boxed]
 pub async fn keep_manager_registered(remotes: Arc<Remotes>, raft_id: u64, address: String, cancel: CancellationToken) {
+    // A clone must not give the managers its address in place of the original's.
+    if cancel.run_until_cancelled(remotes.accepted()).await.is_none() {
+        return;
+    }
+
     let mut record = remotes.record.subscribe();
     loop {
         let asked = call_leader(&remotes, Duration::from_secs(20), |mut client| {

@@ -11,7 +11,7 @@ use super::{
     MemberError, Supervisor, address,
     change::refuse_own_projects,
     file::{KnownManager, NodeFile},
-    renew,
+    renew, repair,
     running::{ManagerStartMode, dir, new_raft_id, remove_cluster_data},
 };
 
@@ -39,7 +39,8 @@ pub(super) async fn restore(
         return Err(MemberError::Already);
     }
     refuse_own_projects(&member)?;
-    let saved = ClusterBackup::open(&restore.sealed, &restore.key, member.inner.parts.clock.clone())?;
+    let mut saved = ClusterBackup::open(&restore.sealed, &restore.key, member.inner.parts.clock.clone())?;
+    repair::raise_generation(&member, &mut saved);
     let (listen, advertise) = address::first_manager_addresses(&restore.listen, &restore.advertise).await?;
     // A new raft id: messages to the old managers may still arrive, and must not reach this one.
     let (node, raft_id, key) = (NodeId::random(), new_raft_id(), NodeKey::generate()?);

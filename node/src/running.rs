@@ -2,18 +2,19 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use hoist_agent::{Agent, AgentConfig, Dispatchers, ImageNodes, NoImageNodes, SingleDispatcher};
-use hoist_link::{NodeCredentials, NodeLink, NodeListener};
-use hoist_manager::{ClusterMembership, Manager, ManagerConfig, ManagerError};
+use hoist_agent::{Agent, AgentConfig, Dispatchers, ImageNodes, NoDispatcher, NoImageNodes, SingleDispatcher};
+use hoist_link::{LinkError, NodeCredentials, NodeLink, NodeListener};
+use hoist_manager::{ClusterMembership, Manager, ManagerConfig, ManagerError, control::ControlApi};
 use hoist_proto::{id::NodeId, spec::Role};
 use hoist_raft::LogBootstrap;
+use hoist_toolbox::supervise;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{service::Routes, transport::Server};
 
 use super::{
-    JoinedCluster, Member, MemberError, MemberSnapshot, MembershipCommand, file::NodeFile, images::PeerImageSockets,
-    moved, remotes::Remotes, renew, serve, tunnel,
+    JoinedCluster, Member, MemberError, MemberSnapshot, MembershipCommand, disk_age, file::NodeFile, generation,
+    images::PeerImageSockets, moved, remotes::Remotes, renew, repair, serve, tunnel,
 };
 
 /// A node's running manager, agent and port.
@@ -45,11 +46,30 @@ pub fn set_log_aside(member: &Member, why: &ManagerError) -> Result<bool, Member
     if file.managers.iter().all(|manager| Some(manager.raft_id) == file.raft_id) {
         return Ok(false);
     }
-    for name in ["log.redb", "key"].into_iter().filter(|name| dir.join(name).exists()) {
-        fs_err::rename(dir.join(name), dir.join(format!("{name}.unusable")))?;
-    }
-    tracing::error!("{}; it was moved to log.redb.unusable", hoist_toolbox::chain(why));
+    rename_log(&dir, "unusable")?;
+    let remedy = format!(
+        "{}; it was moved to log.redb.unusable, and the other managers send it again",
+        hoist_toolbox::chain(why)
+    );
+    hoist_toolbox::damage::report(&dir.join(RAFT_LOG_FILES[0]), &remedy);
     Ok(true)
+}
+
+fn rename_log(dir: &std::path::Path, suffix: &str) -> Result<(), MemberError> {
+    for name in ["log.redb", "key"].into_iter().filter(|name| dir.join(name).exists()) {
+        fs_err::rename(dir.join(name), dir.join(format!("{name}.{suffix}")))?;
+    }
+    Ok(())
+}
+
+fn load_credentials(member: &Member) -> Result<NodeCredentials, MemberError> {
+    let dir = dir(member);
+    match NodeCredentials::load(&dir, |bytes| member.inner.lock.open_node(bytes)) {
+        Ok(Some(credentials)) => Ok(credentials),
+        Ok(None) => Err(MemberError::Damaged { path: dir.join("node.key"), reason: "it is missing".into() }),
+        Err(LinkError::Credentials { path, reason }) => Err(MemberError::Damaged { path, reason }),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Removes all data about the cluster.
@@ -57,7 +77,7 @@ pub fn set_log_aside(member: &Member, why: &ManagerError) -> Result<bool, Member
 pub async fn remove_cluster_data(member: &Member) -> Result<(), MemberError> {
     let dir = dir(member);
     // Without the first of these files the node is not part of a cluster, even if others remain.
-    remove(&dir, &["node.json", "node.key", "node.crt", "ca.crt"])?;
+    remove(&dir, &["node.json", "node.key", "node.crt", "ca.crt", disk_age::DISK_AGE_FILE])?;
     remove(&dir, &RAFT_LOG_FILES)?;
     // This cluster's unlock key must not lock the keys of the next one.
     member.inner.lock.set_unlock_key(None);
@@ -86,8 +106,6 @@ fn remove(dir: &std::path::Path, names: &[&str]) -> Result<(), MemberError> {
 pub enum ManagerStartMode {
     /// The manager starts from its own log, or from the data that the leader sends.
     Log,
-    /// The manager starts from its own log, but without the other managers.
-    Forced,
     /// The tables from a backup.
     Restored(Vec<u8>),
 }
@@ -152,6 +170,13 @@ impl RunningNode {
         .await
     }
 
+    /// Starts only the agent, which keeps the tasks running as it does while it reaches no manager.
+    pub async fn start_offline(member: &Member, node: &NodeId) -> Self {
+        member.inner.parts.engine.devices().share_gpus(false);
+        let agent = Self::agent(member, node, Arc::new(NoDispatcher), Arc::new(NoImageNodes)).await;
+        Self { manager: None, agent, tasks: TaskTracker::new(), cancel: CancellationToken::new() }
+    }
+
     /// Starts a single-node cluster, in which manager and agent communicate within this process.
     async fn start_standalone(member: &Member) -> Result<(Self, MemberSnapshot), MemberError> {
         let node = hoist_agent::node_id(&member.inner.parts.data_root)?;
@@ -184,15 +209,22 @@ impl RunningNode {
         member.inner.parts.engine.devices().share_gpus(false);
         let lock = &member.inner.lock;
         lock.check()?;
-        let credentials =
-            NodeCredentials::load(&dir, |bytes| lock.open_node(bytes))?.ok_or_else(|| MemberError::File {
-                path: dir.join("node.key"),
-                reason: "the node's key is missing: leave the cluster and join it again".into(),
-            })?;
-        let subject = credentials.identity().subject.clone();
+        if file.forcing {
+            repair::certify_for_next_generation(member)?;
+        }
+
+        let credentials = load_credentials(member)?;
+        let mut subject = credentials.identity().subject.clone();
         let node = subject.node.clone();
         hoist_agent::set_node_id(&member.inner.parts.data_root, &node)?;
+
         let link = NodeLink::new(credentials);
+        if let Some(later) = file.generation.filter(|heard| *heard > subject.generation) {
+            link.follow_generation(later);
+            subject.role = Role::Worker;
+            // It may have changes that the recovered cluster lacks.
+            rename_log(&dir, "replaced")?;
+        }
         if !file.had_address && moved::is_local(&file.advertise) {
             file.had_address = true;
             if let Err(error) = file.save(&dir) {
@@ -228,18 +260,20 @@ impl RunningNode {
             };
             let membership = ClusterMembership {
                 link: link.clone(),
-                begin: match &with {
-                    ManagerStartMode::Log | ManagerStartMode::Restored(_) => LogBootstrap::Joining(raft_id),
-                    ManagerStartMode::Forced => LogBootstrap::Forced,
-                },
+                begin: if file.forcing { LogBootstrap::Forced } else { LogBootstrap::Joining(raft_id) },
                 managers: file.managers.iter().cloned().map(Into::into).collect(),
             };
             let restore = match with {
                 ManagerStartMode::Restored(tables) => Some(tables),
-                ManagerStartMode::Log | ManagerStartMode::Forced => None,
+                ManagerStartMode::Log => None,
             };
             let config = Self::manager_config(member, &node, Some(membership), lock.log_key()?, restore);
-            manager = Some(Manager::start(config).await?);
+            let started = manager.insert(Manager::start(config).await?);
+            if std::mem::take(&mut file.forcing) {
+                started.control().drop_other_managers(&node, subject.generation).await?;
+                file.managers.retain(|known| known.node == node.as_str());
+                file.save(&dir)?;
+            }
         } else {
             // A worker's key protects nothing else, so it is not locked.
             lock.change(None)?;
@@ -260,14 +294,16 @@ impl RunningNode {
         tasks.spawn(moved::watch(file.clone(), advertise.clone(), wishes.clone(), cancel.clone()));
         if let Some(control) = manager.as_ref().map(|manager| manager.control().clone()) {
             let (member, end) = (member.clone(), cancel.clone());
-            tasks.spawn(async move { member.inner.lock.follow(control, end).await });
+            tasks.spawn(async move {
+                supervise("autolock", || member.inner.lock.follow(control.clone(), end.clone())).await
+            });
         }
         let remotes =
             Arc::new(Remotes::new(link.clone(), dir.clone(), file.clone(), advertise.clone(), member.clone()));
         let images = Arc::new(PeerImageSockets::new(&member.inner.parts.run_root, link.clone(), cancel.clone()));
         let agent = Self::agent(member, &node, remotes.clone(), images.clone()).await;
-        let clock = member.inner.parts.clock.clone();
-        tasks.spawn(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
+        let control = manager.as_ref().map(|manager| manager.control().clone());
+        tasks.spawn(keep_identity(member.clone(), link.clone(), remotes.clone(), control, wishes, cancel.clone()));
         if let Some(raft_id) = file.raft_id {
             tasks.spawn(renew::keep_manager_registered(remotes.clone(), raft_id, advertise.clone(), cancel.clone()));
         }
@@ -301,6 +337,37 @@ impl RunningNode {
         self.cancel.cancel();
         self.tasks.close();
         self.tasks.wait().await;
+    }
+}
+
+/// Runs the loops that keep the node's certificate, generation and disk age up to date, until cancelled.
+async fn keep_identity(
+    member: Member,
+    link: NodeLink,
+    remotes: Arc<Remotes>,
+    manager: Option<ControlApi>,
+    wishes: mpsc::Sender<MembershipCommand>,
+    cancel: CancellationToken,
+) {
+    let clock = &member.inner.parts.clock;
+    let renew = || {
+        renew::run(
+            member.clone(),
+            link.clone(),
+            remotes.clone(),
+            dir(&member),
+            clock.clone(),
+            wishes.clone(),
+            cancel.clone(),
+        )
+    };
+    let follow = || generation::follow(link.clone(), remotes.clone(), manager.clone(), wishes.clone());
+
+    tokio::select! {
+        () = cancel.cancelled() => {}
+        () = supervise("certificate", renew) => {}
+        () = supervise("generation", follow) => {}
+        () = supervise("disk age", || disk_age::count(&member, &remotes)) => {}
     }
 }
 

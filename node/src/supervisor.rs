@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock, RwLock};
 
+use hoist_agent::IdentityError;
 use hoist_link::UnlockKey;
 use hoist_manager::ManagerError;
 use tokio::sync::mpsc;
@@ -10,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Member, MemberError, MemberInner, MemberSnapshot, MembershipCommand, NodeDependencies, change,
     lock::Autolock,
-    restore,
+    repair, restore,
     running::{ManagerStartMode, RunningNode, set_log_aside},
 };
 
@@ -42,7 +43,8 @@ impl Supervisor {
         let member = Member { inner: Arc::new(inner) };
         let mut supervisor = Self { member, running: None, wishes, sender };
         match supervisor.start_node().await {
-            Err(MemberError::Locked) => supervisor.wait_locked(),
+            Err(MemberError::Locked) => supervisor.wait_locked().await,
+            Err(error @ MemberError::Damaged { .. }) => supervisor.report_failure(&error).await,
             outcome => outcome?,
         }
         Ok(supervisor)
@@ -52,11 +54,24 @@ impl Supervisor {
         &self.member
     }
 
-    /// Waits for the unlock key. Until a user enters it, only the containers keep running.
-    fn wait_locked(&self) {
+    /// Waits for the unlock key. Until a user enters it, the node runs the tasks that it had.
+    async fn wait_locked(&mut self) {
         tracing::warn!("the manager's keys are locked: run \"hoist swarm unlock\" to start it");
+        self.run_offline(MemberSnapshot { locked: true, ..MemberSnapshot::default() }).await;
+    }
+
+    async fn report_failure(&mut self, error: &MemberError) {
+        let error = hoist_toolbox::chain(error);
+        tracing::error!("cannot run this node's part of the cluster: {error}");
+        self.run_offline(MemberSnapshot { error, ..MemberSnapshot::default() }).await;
+    }
+
+    async fn run_offline(&mut self, state: MemberSnapshot) {
         let node = hoist_agent::node_id(&self.member.inner.parts.data_root).ok();
-        self.member.set(MemberSnapshot { node, locked: true, ..MemberSnapshot::default() });
+        if let Some(node) = &node {
+            self.running = Some(RunningNode::start_offline(&self.member, node).await);
+        }
+        self.member.set(MemberSnapshot { node, ..state });
     }
 
     async fn unlock(&mut self, key: UnlockKey) -> Result<(), MemberError> {
@@ -70,7 +85,12 @@ impl Supervisor {
             lock.set_unlock_key(None);
             return checked;
         }
-        self.start_node().await
+
+        let started = self.start_node().await;
+        if let Err(error) = &started {
+            self.report_failure(error).await;
+        }
+        started
     }
 
     /// Starts this node in the role that its files define.
@@ -80,12 +100,21 @@ impl Supervisor {
 
     /// Like [`start_node`](Self::start_node), but may start with something other than the existing log.
     pub(super) async fn start_node_with(&mut self, beginning: ManagerStartMode) -> Result<(), MemberError> {
+        if let Some(offline) = self.running.take() {
+            offline.stop().await;
+        }
+
         let with_own_log = matches!(beginning, ManagerStartMode::Log);
         let (running, now) = match RunningNode::start(&self.member, self.sender.clone(), beginning).await {
             Err(MemberError::Manager(error)) if with_own_log && error.is_log_unusable() => {
                 if !set_log_aside(&self.member, &error)? {
                     return Err(MemberError::OnlyLog(error));
                 }
+                RunningNode::start(&self.member, self.sender.clone(), ManagerStartMode::Log).await?
+            }
+            Err(MemberError::Damaged { path, .. } | MemberError::Identity(IdentityError::Malformed { path }))
+                if repair::from_log(&self.member, &path)? =>
+            {
                 RunningNode::start(&self.member, self.sender.clone(), ManagerStartMode::Log).await?
             }
             started => started?,
@@ -164,9 +193,7 @@ impl Supervisor {
     /// Starts this node in the role that its files define. If that fails, the node's status shows the error.
     pub(super) async fn restart_node(&mut self) {
         if let Err(error) = self.start_node().await {
-            let error = hoist_toolbox::chain(&error);
-            tracing::error!("cannot run this node's part of the cluster: {error}");
-            self.member.set(MemberSnapshot { node: self.member.node(), error, ..MemberSnapshot::default() });
+            self.report_failure(&error).await;
         }
     }
 }

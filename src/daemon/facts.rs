@@ -41,6 +41,7 @@ fn once(roots: &DaemonRoots, name: &str, make: impl FnOnce() -> String) -> std::
     match fs_err::read_to_string(&path) {
         Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
         Ok(_) => {}
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {}
         Err(err) if err.kind() == std::io::ErrorKind::NotFound => {}
         Err(err) => return Err(err),
     }

@@ -95,6 +95,7 @@ impl Engine {
         self.inner.closing.cancel();
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
+        self.inner.registry.all().iter().for_each(|handle| handle.retry_state_write());
         self.inner.secrets.close();
         let parent = self.inner.options.cgroup_parent.clone();
         let removed = tokio::task::spawn_blocking(move || {

@@ -145,7 +145,8 @@ impl EngineInner {
                 () = tokio::time::sleep(STATE_WRITE_RETRY_INTERVAL) => {}
                 () = self.closing.cancelled() => return,
             }
-            self.registry.all().iter().for_each(|handle| handle.retry_state_write());
+            let handles = self.registry.all();
+            hoist_toolbox::blocking(move || handles.iter().for_each(|handle| handle.retry_state_write())).await;
         }
     }
 

@@ -184,6 +184,15 @@ impl Networks {
         self.with(move |core| core.retry_restore(&network)).await
     }
 
+    /// Creates the tunnels that start at another address again, with this one. They must have no peers or services.
+    ///
+    /// # Errors
+    /// Fails if the kernel refuses.
+    #[hoist_toolbox::boxed]
+    pub async fn move_tunnels(&self, local: std::net::IpAddr) -> Result<(), Error> {
+        self.with(move |core| core.move_tunnels(local)).await
+    }
+
     /// Updates the containers on other machines: `come` are new or changed ones, `gone` the ids of removed ones. The
     /// cost depends on the size of the change, not on the number of containers.
     ///

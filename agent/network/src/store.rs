@@ -86,7 +86,7 @@ impl NetworkStore {
     }
 
     pub(crate) fn remove_network(&self, id: &str) -> Result<(), Error> {
-        remove(&self.networks, id).map_err(Error::State)
+        remove(&self.networks, id).and_then(|()| fs::File::open(&self.networks)?.sync_all()).map_err(Error::State)
     }
 
     /// Loads all networks. A file that cannot be parsed is renamed rather than deleted, because the user's settings are
@@ -99,9 +99,10 @@ impl NetworkStore {
             }
             match self.load_network(&name) {
                 Ok(network) => all.extend(network),
-                Err(error @ Error::Corrupt { .. }) => {
-                    tracing::error!(%error, "ignoring a network: its file is damaged");
-                    let path = self.networks.join(&name);
+                Err(Error::Corrupt { path, reason }) => {
+                    let remedy =
+                        format!("{reason}; it was set aside, so create the network again unless it is a project's");
+                    hoist_toolbox::damage::report(&path, &remedy);
                     fs::rename(&path, path.with_extension(&CORRUPT_SUFFIX[1..])).map_err(Error::State)?;
                 }
                 Err(error) => return Err(error),

@@ -39,7 +39,7 @@ impl VolumeHandover {
                     handover.waiting().insert(path, volumes);
                 }
                 Ok(_) => remove_file(&path),
-                Err(error) => tracing::warn!(file = %path.display(), %error, "cannot read a list of anonymous volumes"),
+                Err(_) => hoist_toolbox::damage::report(&path, "the volumes that it lists stay; remove the file"),
             }
         }
         handover

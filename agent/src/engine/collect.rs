@@ -46,7 +46,11 @@ pub(super) struct ReleaseImage {
 
 /// Reads the saved releases. If they are lost, images are merely kept longer.
 pub(super) fn load(dir: &Path) -> ReleaseImages {
-    fs_err::read(dir.join(RELEASES_FILE)).ok().and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default()
+    let path = dir.join(RELEASES_FILE);
+    let Ok(bytes) = fs_err::read(&path) else { return ReleaseImages::default() };
+
+    let report = |_: &_| hoist_toolbox::damage::report(&path, "the images of earlier releases stay until a prune");
+    json::from_slice(&bytes).inspect_err(report).unwrap_or_default()
 }
 
 impl EngineMachine {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError, Weak};
 
-use hoist_engine::{ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout};
+use hoist_engine::{ContainerListOptions, ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout};
 use hoist_proto::{
     label::TASK_SERVICE,
     spec::{Claim, HealthState, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
@@ -121,6 +121,20 @@ impl Containers for EngineMachine {
 }
 
 impl EngineMachine {
+    /// Stops the containers of tasks that the node has no record of.
+    pub(super) async fn stop_unassigned(&self) {
+        let engine = &self.inner.engine;
+        let of_tasks = ContainerListOptions { all: false, labels: vec![TASK_SERVICE.to_owned()] };
+
+        for container in engine.list(of_tasks).await.unwrap_or_default() {
+            if self.inner.records.lock_state().assigned.tasks.values().any(|task| task.name == container.name) {
+                continue;
+            }
+            let stopped = engine.stop(container.id.as_str(), StopOptions::default()).await;
+            tracing::warn!(container = container.name, ?stopped, "stopped a container whose task no longer exists");
+        }
+    }
+
     /// Starts watching a container for its task. A later task of the slot may take over both.
     pub(super) fn watch(&self, id: String, task: &Task) -> TaskContainer {
         self.inner.usage.assign(&id, task);

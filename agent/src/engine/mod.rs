@@ -37,6 +37,7 @@ mod resources;
 mod routes;
 mod script;
 mod secrets;
+mod silent_peers;
 mod start;
 mod status;
 mod template;
@@ -45,7 +46,10 @@ use std::{
     collections::HashMap,
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -57,6 +61,7 @@ use hoist_proto::{
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
+use hoist_toolbox::{damage, supervise};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -106,6 +111,7 @@ struct EngineMachineInner {
     releases: Mutex<collect::ReleaseImages>,
     /// Notified when a log or an image may no longer be needed.
     may_collect: Notify,
+    has_lost_assignments: AtomicBool,
     volumes_changed: Notify,
     blobs_changed: Notify,
     /// Held during each call about blobs, so that the leader gets them in the order in which they were true.
@@ -136,6 +142,7 @@ impl EngineMachine {
             image_nodes: config.images.clone(),
             releases: Mutex::new(collect::load(&dir)),
             may_collect: Notify::new(),
+            has_lost_assignments: AtomicBool::new(false),
             volumes_changed: Notify::new(),
             blobs_changed: Notify::new(),
             blob_calls: tokio::sync::Mutex::default(),
@@ -147,6 +154,20 @@ impl EngineMachine {
             described: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// `port` is that of the cluster, if the node is in one.
+    async fn run_loops(self, events: EventSubscription, port: Option<u16>, cancel: CancellationToken) {
+        let mut first_events = Some(events);
+        let mut events = || first_events.take().unwrap_or_else(|| self.inner.engine.events().subscribe(None));
+
+        tokio::join!(
+            supervise("container events", || self.follow(events(), cancel.clone())),
+            supervise("collection", || self.collect(cancel.clone())),
+            supervise("blob reports", || self.report_blobs(cancel.clone())),
+            supervise("routes", || self.serve_routes(cancel.clone())),
+            cancel.run_until_cancelled(supervise("silent peers", || self.avoid_silent_peers(port))),
+        );
     }
 
     /// Follows the engine's events until cancelled, and wakes the task that waits for the affected container.
@@ -253,9 +274,20 @@ impl Machine for EngineMachine {
 
     async fn load(&self) -> io::Result<Option<Vec<u8>>> {
         match fs_err::tokio::read(self.file()).await {
-            Ok(bytes) => Ok(Some(bytes)),
+            Ok(bytes) if serde_json::from_slice::<serde::de::IgnoredAny>(&bytes).is_ok() => Ok(Some(bytes)),
+            Ok(_) => {
+                damage::report(&self.file(), "the managers send the node's tasks again");
+                self.inner.has_lost_assignments.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
+        }
+    }
+
+    async fn stop_forgotten_tasks(&self) {
+        if self.inner.has_lost_assignments.swap(false, Ordering::Relaxed) {
+            self.stop_unassigned().await;
         }
     }
 
@@ -312,6 +344,7 @@ impl Machine for EngineMachine {
     async fn session_began(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
         self.inner.attachments.open(client, session);
         self.inner.blobs_changed.notify_one();
+        self.follow_data_path().await;
         self.keep_attachments().await;
     }
 

@@ -50,6 +50,26 @@ impl EngineMachine {
         }
     }
 
+    /// Makes the tunnels start at the node's present address. Their containers keep running.
+    pub(super) async fn follow_data_path(&self) {
+        let Some(local) = self.inner.records.data_path() else { return };
+        let networks = self.inner.engine.networks();
+        let mut moved = networks.list().await;
+        moved.retain(|network| network.overlay.is_some_and(|overlay| overlay.local != local));
+        if moved.is_empty() {
+            return;
+        }
+
+        tracing::info!(%local, "moving the tunnels to the node's new address");
+        for network in moved {
+            fill(networks, &self.inner.node, &network.spec.name, (Vec::new(), Vec::new())).await;
+        }
+        if let Err(error) = networks.move_tunnels(local).await {
+            tracing::error!(error = chain(&error), "cannot move the tunnels to the node's new address");
+        }
+        self.fill_networks().await;
+    }
+
     pub(super) async fn apply(&self, changes: NetworkChanges) {
         let known = self.inner.records.lock_state().assigned.networks.clone();
         apply(self.inner.engine.networks(), &self.inner.node, &known, changes).await;

@@ -24,8 +24,15 @@ impl SealedFile {
     }
 
     pub fn load(self, dir: &Path) -> io::Result<Option<Vec<u8>>> {
-        let Some((sealed, key)) = read(&dir.join(self.0))?.zip(self.read_key(dir)?) else { return Ok(None) };
-        key.unlock(self.0, &sealed).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        let Some(sealed) = read(&dir.join(self.0))? else { return Ok(None) };
+        let key = self.read_key(dir)?;
+
+        let content = key.as_ref().and_then(|key| key.unlock(self.0, &sealed));
+        if content.is_none() {
+            let damaged = if key.is_some() { dir.join(self.0) } else { self.key_path(dir) };
+            hoist_toolbox::damage::report(&damaged, &format!("the managers send the node's {} again", self.0));
+        }
+        Ok(content)
     }
 
     /// `None` removes the file together with its key.

@@ -35,14 +35,9 @@ impl Agent {
         let machine = EngineMachine::new(&config, shared.records.clone(), shared.progress.clone());
         // Subscribe before the tasks continue, so that they miss no event of their containers.
         let events = config.engine.events().subscribe(None);
-        let (follower, cancel) = (machine.clone(), shared.cancel.clone());
-        shared.loops.spawn(async move { follower.follow(events, cancel).await });
-        let (collector, cancel) = (machine.clone(), shared.cancel.clone());
-        shared.loops.spawn(async move { collector.collect(cancel).await });
-        let (reporter, cancel) = (machine.clone(), shared.cancel.clone());
-        shared.loops.spawn(async move { reporter.report_blobs(cancel).await });
-        let (router, cancel) = (machine.clone(), shared.cancel.clone());
-        shared.loops.spawn(async move { router.serve_routes(cancel).await });
+        let port = config.dispatchers.address().parse().ok().map(|own: std::net::SocketAddr| own.port());
+        shared.loops.spawn(machine.clone().run_loops(events, port, shared.cancel.clone()));
+
         let AgentConfig { node, clock, protocol, dispatchers, .. } = config;
         Self::run(Arc::new(machine), NodeConfig { node, clock, protocol, dispatchers }, shared).await
     }

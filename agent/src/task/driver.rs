@@ -128,6 +128,8 @@ impl TaskDriver {
             tracing::warn!(container = task.name, "keeping the container of a session that the managers do not know");
         }
 
+        // A task with the same container's name would take it over while it is being removed.
+        self.worker.clearing().insert(task.name.clone());
         let is_done = |state: TaskState| if has_files { state.is_final() } else { state == TaskState::Remove };
         while !cancel.is_cancelled() && !is_done(self.status.state) {
             let next = if has_files { self.shut_down(&task).await } else { self.remove(&task).await };
@@ -141,6 +143,7 @@ impl TaskDriver {
                 () = sleep(pause) => {}
             }
         }
+        self.worker.clearing().remove(&task.name);
         if !cancel.is_cancelled() {
             self.worker.reports().forget(&task.id);
         }
@@ -154,6 +157,10 @@ impl TaskDriver {
             return;
         }
         self.container = self.machine().find(&task, self.status.container_id.as_deref()).await;
+
+        // One with its name may belong to a later release, which the recovered managers do not know.
+        let own = self.status.container_id.as_deref().filter(|_| task.is_recovered);
+        self.container.take_if(|found| own.is_some_and(|own| found.id != own));
     }
 
     async fn step(&mut self) -> NextStep {
@@ -170,6 +177,9 @@ impl TaskDriver {
             state if state < TaskState::Accepted => {
                 self.report(TaskState::Accepted, "accepted by the node");
                 NextStep::Again
+            }
+            TaskState::Accepted if self.worker.clearing().contains(&task.name) => {
+                NextStep::Pause(PREDECESSOR_POLL_INTERVAL)
             }
             TaskState::Accepted | TaskState::Preparing => {
                 self.report(TaskState::Preparing, "being prepared");

@@ -60,7 +60,10 @@ impl Ledger {
         for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "json")) {
             match fs_err::read(&path).and_then(|bytes| Ok(json::from_slice::<LedgerEntry>(&bytes)?)) {
                 Ok(entry) => drop(state.entries.insert(entry.claim.owner.clone(), Arc::new(entry))),
-                Err(error) => tracing::error!(file = %path.display(), %error, "cannot read a claim"),
+                Err(_) => {
+                    hoist_toolbox::damage::report(&path, "its service claims its data again from its container");
+                    [dir.join(ADOPTED_FILE), path].iter().for_each(|file| _ = std::fs::remove_file(file));
+                }
             }
         }
 

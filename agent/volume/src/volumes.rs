@@ -391,7 +391,16 @@ fn load(root: &Path, name: &str) -> Option<Volume> {
     let dir = root.join(name);
     let mountpoint = Some(dir.join(VOLUME_DATA_DIR)).filter(|data| data.is_dir())?;
 
-    let without_record = || Volume { identity: None, ..new_volume(name.to_owned(), VolumeSpec::default()) };
+    let without_record = || {
+        let record = dir.join(VOLUME_RECORD_FILE);
+        if record.exists() {
+            hoist_toolbox::damage::report(&record, "the volume keeps its files, but has lost its labels and options");
+        }
+
+        // Its service would otherwise get a new one at the next update.
+        let anonymous = record.exists() && name.parse::<ContainerId>().is_ok();
+        Volume { identity: None, anonymous, ..new_volume(name.to_owned(), VolumeSpec::default()) }
+    };
     let volume = read_record(&dir).unwrap_or_else(without_record);
     Some(Volume { name: name.to_owned(), mountpoint, ..volume })
 }
@@ -450,9 +459,7 @@ fn write(dir: &Path, volume: &Volume) -> std::io::Result<()> {
     let text = serde_json::to_vec(&VolumeRecord { version: 1, volume: volume.clone() })?;
     // Private, because options may contain a server's password. Durable, because a volume that loses its options in a
     // power failure would show files of another file system.
-    AtomicWrite::PRIVATE
-        .durable(!volume.options.is_empty() || !volume.anonymous)
-        .write(&dir.join(VOLUME_RECORD_FILE), &text)
+    AtomicWrite::PRIVATE.write(&dir.join(VOLUME_RECORD_FILE), &text)
 }
 
 fn disk_usage(dir: &Path) -> std::io::Result<u64> {

@@ -103,7 +103,14 @@ pub async fn init(
         })
         .await?;
     if autolock {
-        state.control()?.update_cluster(None, |cluster, _| set_unlock_key(cluster, false)).await?;
+        state
+            .control()?
+            .update_cluster(None, |cluster, _| {
+                // A forced cluster keeps its other settings.
+                cluster.spec.autolock = true;
+                set_unlock_key(cluster, false)
+            })
+            .await?;
     }
     Ok(Json(node.to_string()))
 }

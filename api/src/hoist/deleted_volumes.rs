@@ -32,20 +32,22 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keeps this node's trash within its limits, until the daemon stops.
 pub fn sweep_deleted_volumes(state: &ApiState) {
     let store = state.engine.volumes().clone();
-    let sweep = async move {
-        loop {
-            let sweeping = store.clone();
-            match blocking(move || sweeping.sweep_trash()).await {
-                Ok(true) => tokio::time::sleep(SWEEP_INTERVAL).await,
-                Ok(false) => store.trash_filled().await,
-                Err(error) => {
-                    tracing::warn!(error = chain(&error), "cannot drop deleted volumes");
-                    tokio::time::sleep(SWEEP_RETRY_DELAY).await;
-                }
+    let sweeping = hoist_toolbox::supervise("trash", move || sweep(store.clone()));
+    state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(sweeping));
+}
+
+async fn sweep(store: hoist_volume::VolumeStore) {
+    loop {
+        let sweeping = store.clone();
+        match blocking(move || sweeping.sweep_trash()).await {
+            Ok(true) => tokio::time::sleep(SWEEP_INTERVAL).await,
+            Ok(false) => store.trash_filled().await,
+            Err(error) => {
+                tracing::warn!(error = chain(&error), "cannot drop deleted volumes");
+                tokio::time::sleep(SWEEP_RETRY_DELAY).await;
             }
         }
-    };
-    state.tasks.spawn(state.stop.clone().run_until_cancelled_owned(sweep));
+    }
 }
 
 /// What the nodes have in their trash, the latest first.

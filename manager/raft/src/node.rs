@@ -24,6 +24,7 @@ use crate::{
     log::{LogPosition, LogWriteBatch},
     pace::ElectionBackoff,
     reads::PendingReads,
+    replay::replay,
     slog_to_tracing,
     waiter::ProposalWaiter,
 };
@@ -536,12 +537,7 @@ fn force_alone(log: &mut RaftDiskLog, store: &Store) -> Result<(), RaftStartErro
     if last == 0 {
         return Err(RaftStartError::Empty);
     }
-    let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect();
-    for entry in entries {
-        let is_write = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
-        let changes = if is_write { decode_changes(&entry.data, store.supported_protocol())? } else { Vec::new() };
-        store.apply(entry.index, changes);
-    }
+    replay(log, store)?;
     let mut snapshot = Snapshot::default();
     snapshot.set_data(store.view(|tables| encode_snapshot(tables, last)).into());
     let metadata = snapshot.mut_metadata();

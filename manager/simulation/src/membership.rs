@@ -154,7 +154,7 @@ pub(crate) async fn lose_majority(world: &Rc<SimulatedCluster>) {
         return world.fail(error);
     }
     chosen.has_power.set(true);
-    as_leader(world, async |leader| leader.control.drop_other_managers(&chosen.node).await).await;
+    as_leader(world, async |leader| leader.control.drop_other_managers(&chosen.node, 1).await).await;
     world.counts.borrow_mut().forced += 1;
     for machine in &world.machines {
         world.start(machine).await;

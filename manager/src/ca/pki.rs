@@ -5,6 +5,7 @@ use std::time::Duration;
 use hoist_link::{CertificateSubject, JoinToken, LinkError, RootAuthority, TrustedRoot};
 use hoist_proto::{
     clock::Timestamp,
+    id::NodeId,
     spec::{Cluster, Pki, Role},
     wire::Certificate,
 };
@@ -70,10 +71,13 @@ pub(crate) fn signing_key(pki: &Pki) -> Result<Vec<u8>, PkiError> {
 pub(crate) fn issue(
     cluster: &Cluster,
     request: &[u8],
-    subject: &CertificateSubject,
+    node: &NodeId,
+    role: Role,
     now: Timestamp,
 ) -> Result<Certificate, PkiError> {
     let pki = cluster.pki.as_ref().ok_or(PkiError::Alone)?;
+    let subject =
+        &CertificateSubject { node: node.clone(), cluster: cluster.id.clone(), role, generation: cluster.generation() };
     // A certificate whose lifetime is shorter than the nodes' clock skew would never be valid.
     let life = cluster.spec.certificate_life.max(Duration::from_secs(60));
     let mut chain;

@@ -1,7 +1,8 @@
 //! Rotates the cluster's root CA without downtime.
 //!
 //! The current root cross-signs the next one, and nodes trust both. The nodes are asked to renew their certificates;
-//! once all that are reachable have one from the next root, the old root is dropped.
+//! once all have one from the next root, the old root is dropped. A node that is away would be locked out by that, so the
+//! rotation waits for it.
 
 use hoist_link::RootAuthority;
 use hoist_proto::{
@@ -62,13 +63,13 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
     }
 }
 
-/// Whether every node that is not down has a certificate from the new root.
+/// Whether every node has a certificate from the new root, except those that have left.
 fn is_done(tables: &Tables, cluster: &Cluster) -> bool {
     let Some(pki) = cluster.pki.as_ref().filter(|pki| pki.rotation.is_some()) else { return false };
     let Ok(key) = signing_key(pki) else { return false };
     tables
         .nodes()
         .iter()
-        .filter(|node| node.status.state != NodeState::Down)
+        .filter(|node| node.status.state != NodeState::Down || node.description.tls.is_some())
         .all(|node| node.description.tls.as_ref().is_some_and(|tls| tls.issuer_key == key))
 }

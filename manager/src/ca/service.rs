@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_link::{CertificateSubject, NodeIdentity, PeerInfo};
+use hoist_link::{NodeIdentity, PeerInfo};
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
@@ -129,8 +129,7 @@ impl membership_server::Membership for MembershipService {
         };
         let address = complete(&request.address, peer.as_ref())?;
         let id = NodeId::random();
-        let subject = CertificateSubject { node: id.clone(), cluster: cluster.id.clone(), role };
-        let certificate = issue(&cluster, &request.request, &subject, self.store.clock().now()).map_err(refused)?;
+        let certificate = issue(&cluster, &request.request, &id, role, self.store.clock().now()).map_err(refused)?;
         let managers = self.store.view(peers::managers);
         let record = Node {
             id: id.clone(),
@@ -178,9 +177,8 @@ impl membership_server::Membership for MembershipService {
         self.barrier().await?;
         let (node, cluster) = (self.record(&identity)?, self.cluster()?);
         let role = if node.manager { Role::Manager } else { Role::Worker };
-        let subject = CertificateSubject { node: node.id, cluster: cluster.id.clone(), role };
         let request = request.into_inner().request;
-        issue(&cluster, &request, &subject, self.store.clock().now()).map(Response::new).map_err(refused)
+        issue(&cluster, &request, &node.id, role, self.store.clock().now()).map(Response::new).map_err(refused)
     }
 
     async fn enlist(&self, request: Request<EnlistRequest>) -> GrpcResult<EnlistResponse> {
@@ -216,6 +214,7 @@ impl membership_server::Membership for MembershipService {
                 node.status.since = now;
                 // The machine may rejoin as another node with the same tunnel key.
                 node.description.tunnel_key = None;
+                node.description.tls = None;
                 // A manager that leaves must not be considered for anything; the loop that manages members removes its
                 // vote.
                 node.spec.role = Role::Worker;

@@ -1,10 +1,12 @@
 //! Reads and changes the settings of the cluster itself.
 
+use std::sync::Arc;
+
 use hoist_link::CertificateSubject;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
-    spec::{Cluster, ClusterSpec, Node, NodeState, RaftMember, Role},
+    spec::{Cluster, ClusterSpec, Node, NodeState, RaftMember, Role, Task, TaskState},
     wire::Certificate,
 };
 use hoist_store::{StoreError, Tx};
@@ -26,8 +28,22 @@ pub struct OpenedCluster {
     pub certificate: Certificate,
 }
 
-/// Removes all managers except `node`.
-pub(crate) fn drop_managers_but(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
+/// Makes `node` the only manager, in a generation whose nodes take no orders from the former ones.
+pub(crate) fn begin_generation(tx: &mut Tx<'_>, node: &NodeId, generation: u64) -> Result<(), StoreError> {
+    if let Some(cluster) = tx.cluster().filter(|cluster| cluster.generation() < generation).cloned() {
+        tx.modify::<Cluster>(&cluster.id, |cluster| cluster.generations.push(generation))?;
+    }
+
+    // The former managers may have replaced these since.
+    let is_expected =
+        |task: &&Arc<Task>| task.desired == TaskState::Running && task.node.is_some() && !task.status.state.is_final();
+    for task in tx.tasks().iter().filter(is_expected).cloned().collect::<Vec<_>>() {
+        tx.modify::<Task>(&task.id, |task| task.is_recovered = true)?;
+    }
+    drop_managers_but(tx, node)
+}
+
+fn drop_managers_but(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
     let now = tx.now();
     let others: Vec<NodeId> = tx
         .nodes()
@@ -85,7 +101,7 @@ impl ControlApi {
         if !is_manager {
             return Err(ControlError::Precondition(format!("node {} is not a manager of this cluster", subject.node)));
         }
-        Ok(ca::issue(&self.cluster()?, request, subject, self.inner.store.clock().now())?)
+        Ok(ca::issue(&self.cluster()?, request, &subject.node, Role::Manager, self.inner.store.clock().now())?)
     }
 
     /// Turns the single-node cluster into one that others can join, and issues this node's certificate.
@@ -124,19 +140,17 @@ impl ControlApi {
                 Ok::<_, ControlError>(cluster)
             })
             .await?;
-        let subject =
-            hoist_link::CertificateSubject { node: node.clone(), cluster: cluster.id.clone(), role: Role::Manager };
-        let certificate = ca::issue(&cluster, request, &subject, self.inner.store.clock().now())?;
+        let certificate = ca::issue(&cluster, request, node, Role::Manager, self.inner.store.clock().now())?;
         Ok(OpenedCluster { cluster, certificate })
     }
 
-    /// Removes all other managers from the cluster: they are lost, or have to rejoin.
+    /// Begins a generation of the cluster, in which this node is the only manager.
     ///
     /// # Errors
     /// Fails if the log cannot be written.
     #[hoist_toolbox::boxed]
-    pub async fn drop_other_managers(&self, node: &NodeId) -> Result<(), ControlError> {
-        Ok(self.inner.store.update(|tx| drop_managers_but(tx, node)).await?)
+    pub async fn drop_other_managers(&self, node: &NodeId, generation: u64) -> Result<(), ControlError> {
+        Ok(self.inner.store.update(|tx| begin_generation(tx, node, generation)).await?)
     }
 
     /// Turns the cluster back into a single node that others cannot join.

@@ -36,7 +36,7 @@ mod volumes;
 mod watch;
 
 pub use api::{ControlApi, EventStream};
-pub(crate) use cluster::drop_managers_but;
+pub(crate) use cluster::begin_generation;
 pub use cluster::{ClusterJoinTokens, OpenedCluster};
 pub use counts::RecordCounts;
 pub use error::ControlError;

@@ -6,6 +6,7 @@
 mod assignments;
 mod attach;
 mod blobs;
+mod disk_age;
 mod holders;
 pub(crate) mod orphans;
 mod probe;
@@ -89,6 +90,8 @@ pub(crate) struct DispatcherInner {
     uses: DeviceUsageTracker,
     blobs: Mutex<blobs::BlobLocations>,
     sessions: Mutex<BTreeMap<SessionId, AgentSession>>,
+    /// What the nodes have reported last to this leader.
+    disk_ages: Mutex<BTreeMap<NodeId, u64>>,
     /// Nodes that have contacted this manager although they are recorded as late or down.
     returned: Mutex<BTreeSet<NodeId>>,
     /// In a simulation, the nodes whose machines do not answer.
@@ -128,6 +131,7 @@ impl Dispatcher {
                 uses: DeviceUsageTracker::default(),
                 blobs: Mutex::default(),
                 sessions,
+                disk_ages: Mutex::default(),
                 returned: Mutex::default(),
                 lost: Mutex::default(),
                 changed,
@@ -264,6 +268,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> GrpcResult<HeartbeatResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         self.schedule_mark_ready(&node);
+        self.disk_ages().insert(node, request.get_ref().disk_age);
         self.inner.uses.record_report(&request.get_ref().uses, tokio::time::Instant::now());
         Ok(Response::new(HeartbeatResponse { period_millis: self.effective_heartbeat_period().as_millis() as u64 }))
     }

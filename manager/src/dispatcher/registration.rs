@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
-    spec::{ClaimOwner, Node, NodeDescription, NodeState},
+    spec::{Availability, ClaimOwner, Cluster, Node, NodeDescription, NodeState, Role},
     wire::{EXPELLED, Inventory, SessionRequest},
 };
-use hoist_store::{StoreError, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 use hoist_toolbox::json;
 use tonic::{Status, metadata::MetadataValue};
 
@@ -19,12 +19,15 @@ use crate::{
     placement::inventory::{self, InventoryOccasion},
 };
 
+const REJOINED_MESSAGE: &str = "the machine has rejoined as another node";
+
 /// A node's request for a session.
 pub(crate) struct NodeRegistration {
     pub(super) description: NodeDescription,
     /// The id of this run of the agent; empty for older agents.
     pub(super) instance: String,
     pub(super) address: Option<SocketAddr>,
+    pub(super) disk_age: u64,
     inventory: Option<Inventory>,
     pub(super) former_ids: Vec<NodeId>,
     /// `None` for older agents.
@@ -38,7 +41,7 @@ impl NodeRegistration {
         let former_ids = request.former_ids.iter().filter_map(|id| id.parse().ok()).collect();
         let claim_owners = json::from_slice(&request.claim_owners).ok();
         let (instance, address, inventory) = (request.instance, request.address.parse().ok(), request.inventory);
-        Ok(Self { description, instance, address, inventory, former_ids, claim_owners })
+        Ok(Self { description, instance, address, inventory, former_ids, claim_owners, disk_age: request.disk_age })
     }
 
     /// Writes the registration to the node's record and to the records of its volumes and claims.
@@ -46,27 +49,74 @@ impl NodeRegistration {
         // Accept former ids only at the first registration. Otherwise a clone of a machine could take the original's
         // place whenever the original is offline. The status does not tell: a node may be marked as down as soon as it joins.
         let is_first = tx.nodes().get(node).is_some_and(|node| node.description.os.is_empty());
+        note_other_machine(tx, node, &self.description)?;
         tx.modify::<Node>(node, |node| {
             node.description = self.description;
+            node.status.disk_age = self.disk_age;
             if let Some(address) = self.address.map(|address| address.to_string()) {
+                if node.data_address == node.status.address {
+                    node.data_address = peers::host(&address);
+                }
                 (node.status.address, node.address) = (peers::host(&address), address);
             }
         })?;
         let Some(found) = self.inventory else { return Ok(()) };
         for former in self.former_ids.iter().filter(|former| is_first && *former != node) {
-            if tx.nodes().get(former).is_some() {
-                let now = tx.now();
-                tx.modify::<Node>(former, |former| set_down(former, now, "the machine has rejoined as another node"))?;
-            }
+            take_place_of(tx, node, former)?;
             inventory::inherit(tx, node, former, &found.volumes)?;
             claims::record::inherit(tx, node, former)?;
             sessions::inherit(tx, node, former)?;
+        }
+        for former in reinstalled(tx, node).iter().filter(|_| is_first) {
+            take_place_of(tx, node, former)?;
         }
         write_inventory(tx, node, found, InventoryOccasion::Registration)?;
 
         // Tasks can be placed on the node from this write on, which is before its first report of claims.
         self.claim_owners.map_or(Ok(()), |owners| claims::record::keep_only(tx, node, owners))
     }
+}
+
+/// A standalone machine with another name may be a copy, which must not take the original's backups for its own.
+fn note_other_machine(tx: &mut Tx<'_>, node: &NodeId, described: &NodeDescription) -> Result<(), StoreError> {
+    let is_renamed = tx.nodes().get(node).is_some_and(|node| node.description.hostname != described.hostname);
+    let has_targets = tx.automation().is_some_and(|automation| !automation.backup_targets.is_empty());
+    let Some(cluster) = tx.cluster().filter(|cluster| cluster.pki.is_none() && is_renamed && has_targets).cloned()
+    else {
+        return Ok(());
+    };
+
+    tracing::info!("this machine has another name, so its backups get a new origin");
+    let generation = cluster.next_generation(tx.now());
+    tx.modify::<Cluster>(&cluster.id, |cluster| cluster.generations.push(generation))
+}
+
+/// Returns the nodes that had the name and the address of a new one.
+fn reinstalled(tables: &Tables, node: &NodeId) -> Vec<NodeId> {
+    let Some(new) = tables.nodes().get(node).filter(|new| !new.address.is_empty()) else { return Vec::new() };
+    let namesakes = tables.nodes().by(RecordIndex::Name, &new.description.hostname);
+    namesakes.filter(|old| old.id != *node && old.address == new.address).map(|old| old.id.clone()).collect()
+}
+
+/// Gives a machine the labels and the availability that it had, and takes the vote from its former node.
+fn take_place_of(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), StoreError> {
+    let Some(old) = tx.nodes().get(former).filter(|old| old.status.message != REJOINED_MESSAGE).cloned() else {
+        return Ok(());
+    };
+
+    tx.modify::<Node>(node, |node| {
+        node.spec.labels = old.spec.labels.clone().into_iter().chain(node.spec.labels.clone()).collect();
+        if node.spec.availability == Availability::Active {
+            node.spec.availability = old.spec.availability;
+        }
+    })?;
+
+    let now = tx.now();
+    tx.modify::<Node>(former, |former| {
+        set_down(former, now, REJOINED_MESSAGE);
+        former.spec.role = Role::Worker;
+        former.description.tls = None;
+    })
 }
 
 pub(super) fn write_inventory(

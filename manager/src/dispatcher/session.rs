@@ -82,6 +82,9 @@ impl Dispatcher {
         mut registration: NodeRegistration,
     ) -> Result<(SessionId, CancellationToken), Status> {
         self.refuse_duplicate(node, &registration)?;
+        self.refuse_old_copy(node, &registration)?;
+        self.disk_ages().remove(node);
+
         // If a former id is still connected from another address, this machine is a clone of the one that uses it. From the
         // same address, it is a session whose end has not been noticed yet.
         let address = registration.address.map(|address| address.to_string());
@@ -259,6 +262,7 @@ impl Dispatcher {
                 biased;
                 () = cancel.cancelled() => {
                     self.sessions().clear();
+                    self.disk_ages().clear();
                     return Ok(());
                 }
                 () = self.inner.changed.notified() => continue,
@@ -407,7 +411,12 @@ impl Dispatcher {
                 let now = tx.now();
                 // A node that was removed meanwhile must not keep the others from being marked.
                 let known: Vec<&NodeId> = nodes.iter().filter(|id| tx.nodes().get(id).is_some()).collect();
-                known.into_iter().try_for_each(|id| tx.modify::<Node>(id, |node| change(node, now)))
+                known.into_iter().try_for_each(|id| {
+                    tx.modify::<Node>(id, |node| {
+                        node.status.disk_age = self.disk_ages().get(id).copied().unwrap_or(node.status.disk_age);
+                        change(node, now);
+                    })
+                })
             })
             .await;
         match outcome {

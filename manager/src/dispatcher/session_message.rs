@@ -2,6 +2,7 @@
 
 use hoist_proto::{
     id::{NodeId, SessionId},
+    protocol::Protocol,
     spec::Node,
     wire::SessionMessage,
 };
@@ -18,6 +19,11 @@ pub(crate) fn build_message(tables: &Tables, node: &NodeId, session: &SessionId)
         let tls = record.and_then(|node| node.description.tls.as_ref());
         ca::signing_key(pki).is_ok_and(|key| tls.is_none_or(|tls| tls.issuer_key != key))
     });
+    let generation = tables.cluster().map(|cluster| cluster.generation()).unwrap_or_default();
+    let described = record.map(|node| &node.description).filter(|node| node.protocol >= Protocol::GENERATIONS);
+    let is_of_earlier_generation =
+        described.and_then(|node| node.tls.as_ref()).is_some_and(|tls| tls.generation < generation);
+
     // Only the parts of the record that the node acts on: its status changes with every heartbeat.
     let told = record.map(|record| {
         let mut record = (**record).clone();
@@ -31,7 +37,7 @@ pub(crate) fn build_message(tables: &Tables, node: &NodeId, session: &SessionId)
         node: told.unwrap_or_default(),
         managers: peers::managers(tables),
         roots: pki.map(ca::bundle).unwrap_or_default(),
-        renew,
+        renew: renew || is_of_earlier_generation,
         autolock: tables.cluster().is_some_and(|cluster| cluster.spec.autolock),
         cluster_id: tables.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(),
     }

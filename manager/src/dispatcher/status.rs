@@ -33,6 +33,11 @@ pub(crate) async fn write(store: &Store, node: &NodeId, updates: Vec<(TaskId, Ta
         .update(|tx| {
             let now = tx.now();
             for (id, mut status) in updates {
+                let is_recovered = |task: &Task| task.is_recovered && task.node.as_ref() == Some(node);
+                if status.state == TaskState::Running && tx.get::<Task>(&id).is_some_and(|task| is_recovered(task)) {
+                    tx.modify::<Task>(&id, |task| task.is_recovered = false)?;
+                }
+
                 let Some(task) = tx.get::<Task>(&id) else { continue };
                 if !of_the_past(&mut status, now) && says_the_same(&status, &task.status) {
                     continue;

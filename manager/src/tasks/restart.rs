@@ -24,6 +24,17 @@ pub(crate) enum RestartVerdict {
 /// handles `deploy.restart_policy`, and the replacement of unhealthy tasks.
 pub(crate) fn verdict(service: &Service, task: &Task) -> RestartVerdict {
     let status = &task.status;
+    // The managers that were lost have ended it, so its policy has no say. A job must not run twice.
+    let was_replaced =
+        status.state == TaskState::Shutdown || status.state == TaskState::Failed && status.exit_code.is_none();
+    if task.is_recovered
+        && was_replaced
+        && !service.spec.mode.is_job()
+        && !service.spec.labels.contains_key(hoist_proto::label::JOB)
+    {
+        return RestartVerdict::Restart { after: Duration::ZERO, cause: "it was replaced before the recovery".into() };
+    }
+
     let unhealthy = status.state == TaskState::Failed && status.health == HealthState::Unhealthy;
     let Some(policy) = &service.spec.task.restart else {
         return if unhealthy {

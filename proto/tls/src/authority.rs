@@ -186,6 +186,9 @@ impl RootAuthority {
         params.distinguished_name.push(DnType::OrganizationName, subject.cluster.as_str());
         params.distinguished_name.push(DnType::OrganizationalUnitName, unit(subject.role));
         params.distinguished_name.push(DnType::CommonName, subject.node.as_str());
+        if subject.generation > 0 {
+            params.distinguished_name.push(DnType::LocalityName, subject.generation.to_string());
+        }
         let name = |text: &str| {
             text.try_into().map(SanType::DnsName).map_err(|source| LinkError::Make { what: "certificate", source })
         };

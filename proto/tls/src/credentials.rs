@@ -4,7 +4,7 @@ use std::{
     io::Write,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use rustls::{ClientConfig, ServerConfig};
@@ -32,6 +32,9 @@ impl std::fmt::Debug for NodeCredentials {
 const NODE_KEY_FILE: &str = "node.key";
 const CERT_CHAIN_FILE: &str = "node.crt";
 const ROOT_CA_FILE: &str = "ca.crt";
+
+/// New roots and a new certificate may arrive at the same time.
+static SAVING: Mutex<()> = Mutex::new(());
 
 /// Reads the certificates in a PEM text.
 fn certificates(text: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, LinkError> {
@@ -68,6 +71,8 @@ impl NodeCredentials {
         dir: &Path,
         open: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, E>,
     ) -> Result<Option<Self>, LinkError> {
+        complete_interrupted_save(dir)?;
+
         let wrong = |name: &str, reason: String| LinkError::Credentials { path: dir.join(name), reason };
         let key = match fs_err::read(dir.join(NODE_KEY_FILE)) {
             Ok(bytes) => bytes,
@@ -84,9 +89,13 @@ impl NodeCredentials {
         let key = open(key).map_err(|err| wrong(NODE_KEY_FILE, err.to_string()))?;
         let key =
             NodeKey::from_pem(&String::from_utf8_lossy(&key)).map_err(|err| wrong(NODE_KEY_FILE, err.to_string()))?;
-        let (chain, roots) =
-            (fs_err::read_to_string(dir.join(CERT_CHAIN_FILE))?, fs_err::read_to_string(dir.join(ROOT_CA_FILE))?);
-        Self::new(key, &chain, &roots).map(Some)
+
+        let read = |name: &str| {
+            let text = std::fs::read_to_string(dir.join(name)).map_err(|err| wrong(name, err.to_string()))?;
+            certificates(&text, "certificate").map(|_| text).map_err(|err| wrong(name, err.to_string()))
+        };
+        let credentials = Self::new(key, &read(CERT_CHAIN_FILE)?, &read(ROOT_CA_FILE)?);
+        credentials.map(Some).map_err(|err| wrong(CERT_CHAIN_FILE, hoist_toolbox::chain(&err)))
     }
 
     /// Writes the credentials to `dir`. The key passes through `seal`, and only its owner can read the file.
@@ -94,6 +103,7 @@ impl NodeCredentials {
     /// # Errors
     /// Fails if a file cannot be written.
     pub fn save(&self, dir: &Path, seal: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Result<(), LinkError> {
+        let _alone = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
         fs_err::create_dir_all(dir)?;
         fs_err::set_permissions(dir, std::fs::Permissions::from_mode(0o700))?;
         // All three files are completely on disk before the first one replaces its predecessor.
@@ -103,6 +113,7 @@ impl NodeCredentials {
             stage(&dir.join(CERT_CHAIN_FILE), self.chain_pem().as_bytes(), 0o644)?,
             stage(&dir.join(NODE_KEY_FILE), &key, 0o600)?,
         ];
+        fs_err::File::open(dir)?.sync_all()?;
         for (staged, name) in staged.iter().zip([ROOT_CA_FILE, CERT_CHAIN_FILE, NODE_KEY_FILE]) {
             fs_err::rename(staged, dir.join(name))?;
         }
@@ -137,6 +148,17 @@ impl NodeCredentials {
     pub fn with_roots(&self, roots: &str) -> Result<Self, LinkError> {
         Self::new(NodeKey::from_pem(&self.key.pem())?, &self.chain_pem(), roots)
     }
+}
+
+/// The key is staged last and renamed last. So if only it is left, the certificate in place is already its own.
+fn complete_interrupted_save(dir: &Path) -> Result<(), LinkError> {
+    let staged = |name: &str| dir.join(format!("{name}.new"));
+    if staged(NODE_KEY_FILE).exists() && !staged(CERT_CHAIN_FILE).exists() {
+        tracing::warn!("completing a change of the node's certificate that was interrupted");
+        fs_err::rename(staged(NODE_KEY_FILE), dir.join(NODE_KEY_FILE))?;
+        fs_err::File::open(dir)?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Writes a file next to the one that it will replace.

@@ -19,6 +19,8 @@ pub struct CertificateSubject {
     pub cluster: ClusterId,
     /// The organisational unit.
     pub role: Role,
+    /// The cluster's generation, as the locality. Certificates of the first one have none.
+    pub generation: u64,
 }
 
 /// The contents of an issued certificate.
@@ -74,6 +76,10 @@ impl NodeIdentity {
                 node: node.parse().map_err(|err| wrong(&format!("{err}")))?,
                 cluster: cluster.parse().map_err(|err| wrong(&format!("{err}")))?,
                 role,
+                generation: name
+                    .iter_locality()
+                    .find_map(|value| value.as_str().ok()?.parse().ok())
+                    .unwrap_or_default(),
             },
             not_before: time(parsed.validity().not_before.timestamp())?,
             not_after: time(parsed.validity().not_after.timestamp())?,

@@ -167,7 +167,9 @@ async fn handshake(
     let identity = match stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()) {
         None => None,
         Some(certificate) => match NodeIdentity::of(certificate) {
-            Ok(identity) if identity.subject.cluster == link.credentials().identity().subject.cluster => Some(identity),
+            Ok(identity) if identity.subject.cluster == link.credentials().identity().subject.cluster => {
+                Some(link.standing_of(identity))
+            }
             Ok(_) => {
                 tracing::warn!(%address, "refused a node: its certificate belongs to another cluster");
                 return;

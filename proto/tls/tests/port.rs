@@ -31,7 +31,7 @@ impl TestCluster {
 
     fn node_at(&self, role: Role, now: Timestamp, life: Duration) -> NodeCredentials {
         let key = NodeKey::generate().unwrap();
-        let subject = CertificateSubject { node: NodeId::random(), cluster: self.id.clone(), role };
+        let subject = CertificateSubject { node: NodeId::random(), cluster: self.id.clone(), role, generation: 0 };
         let chain = self.root.issue(&key.request().unwrap(), &subject, now, life).unwrap();
         NodeCredentials::new(key, &chain, self.root.trust().pem()).unwrap()
     }
@@ -117,7 +117,8 @@ async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
     // A certificate issued by another root with the same name.
     let forger = TestCluster { id: cluster.id.clone(), root: RootAuthority::generate(SystemClock.now()).unwrap() };
     let key = NodeKey::generate().unwrap();
-    let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
+    let subject =
+        CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager, generation: 0 };
     let chain = forger.root.issue(&key.request().unwrap(), &subject, SystemClock.now(), CERT_VALIDITY).unwrap();
     let forged = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
     call(forged.channel(&address, DialTarget::Manager)).await;
@@ -132,14 +133,15 @@ async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
 
     // An expired certificate must also come from the right root.
     let key = NodeKey::generate().unwrap();
-    let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
+    let subject =
+        CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager, generation: 0 };
     let chain = forger.root.issue(&key.request().unwrap(), &subject, past, CERT_VALIDITY).unwrap();
     let forged = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
     call(forged.channel(&address, DialTarget::Manager)).await;
 
     // A certificate for another cluster, although its root is trusted.
     let other = TestCluster { id: ClusterId::random(), root: RootAuthority::generate(SystemClock.now()).unwrap() };
-    let subject = CertificateSubject { node: NodeId::random(), cluster: other.id, role: Role::Manager };
+    let subject = CertificateSubject { node: NodeId::random(), cluster: other.id, role: Role::Manager, generation: 0 };
     let key = NodeKey::generate().unwrap();
     let chain = cluster.root.issue(&key.request().unwrap(), &subject, SystemClock.now(), CERT_VALIDITY).unwrap();
     let foreign = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
@@ -174,7 +176,8 @@ async fn cross_signed_root_is_trusted_by_nodes_with_only_the_old_root() {
     let (before, next) = (TestCluster::new(), RootAuthority::generate(now).unwrap());
     let vouched = before.root.cross_sign(&next, now).unwrap();
     let key = NodeKey::generate().unwrap();
-    let subject = CertificateSubject { node: NodeId::random(), cluster: before.id.clone(), role: Role::Worker };
+    let subject =
+        CertificateSubject { node: NodeId::random(), cluster: before.id.clone(), role: Role::Worker, generation: 0 };
     let chain = next.issue(&key.request().unwrap(), &subject, now, CERT_VALIDITY).unwrap();
     let renewed =
         NodeLink::new(NodeCredentials::new(key, &format!("{chain}{vouched}"), before.root.trust().pem()).unwrap());
@@ -188,7 +191,8 @@ async fn cross_signed_root_is_trusted_by_nodes_with_only_the_old_root() {
 #[test]
 fn malformed_certificate_requests_are_rejected_and_valid_ones_signed() {
     let cluster = TestCluster::new();
-    let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Worker };
+    let subject =
+        CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Worker, generation: 0 };
     for malformed in [&b""[..], b"x", &[0x30; 40], &[0; 20_000]] {
         assert!(cluster.root.issue(malformed, &subject, SystemClock.now(), CERT_VALIDITY).is_err());
     }

@@ -78,7 +78,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "tasks",
             ],
         ),
-        ("backup", &["ca", "control"]),
+        ("backup", &["ca", "control", "error", "peers"]),
         (
             "manager",
             &[

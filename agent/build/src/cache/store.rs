@@ -96,7 +96,7 @@ impl BuildCacheStore {
             Err(error) if is_full(&error) => return Err(failed(error.to_string())),
             Err(error) => {
                 let aside = path.with_extension("damaged");
-                tracing::warn!(%error, path = %path.display(), "the build cache is damaged: starting with an empty one");
+                hoist_toolbox::damage::report(path, &format!("{error}; builds start with an empty cache"));
                 fs_err::rename(path, &aside).map_err(|error| BuildError::io("set aside", path, error))?;
                 open_database(path).map_err(|error| failed(error.to_string()))?
             }

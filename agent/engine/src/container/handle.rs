@@ -2,16 +2,18 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_runtime::launch::TerminalSize;
 use hoist_runtime::supervisor::AttachedStreamSet;
+use hoist_toolbox::blocking;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::persist::{read_json, sync_written_file, write_json};
+use super::persist::{sync_written_file, write_json};
+use super::state_file::{StateFile, lasting_part};
 use crate::events::EventActor;
 use crate::model::{ContainerPaths, ContainerRunState, ContainerStatus};
 use crate::record::ContainerRecord;
@@ -30,19 +32,11 @@ pub(crate) struct ContainerHandle {
     pub restart: tokio::sync::Mutex<()>,
     cell: Mutex<ContainerCell>,
     /// Held from a change until it is written, so that the disk always has the latest state.
-    disk: Mutex<StateUnwritten>,
+    disk: Mutex<()>,
+    state_file: Arc<StateFile>,
     /// The task that syncs the record of a new container to the disk.
     settling: tokio::sync::Mutex<Option<tokio::task::JoinHandle<io::Result<()>>>>,
     changed: watch::Sender<u64>,
-}
-
-/// Whether the disk lacks the latest state, for example because it is full. Until the state can be written there, it is
-/// kept beside the run directory, which is usually in memory, so that the next daemon finds it.
-struct StateUnwritten(bool);
-
-/// Returns where the state is kept if the disk has no room for it.
-fn fallback_state_path(run_dir: &Path) -> PathBuf {
-    run_dir.with_extension("state")
 }
 
 pub(crate) struct ContainerCell {
@@ -72,12 +66,9 @@ pub(crate) struct ContainerCell {
 }
 
 impl ContainerHandle {
-    /// Creates a handle with the state from the disk, or with a newer one that the disk had no room for.
+    /// Creates a handle with the state from the disk, or with a newer one from the run root.
     pub(crate) fn new(dir: PathBuf, run_dir: PathBuf, record: ContainerRecord, state: ContainerRunState) -> Self {
-        let (later, behind) = match read_json(&fallback_state_path(&run_dir)) {
-            Some(later) => (later, true),
-            None => (state, false),
-        };
+        let (state_file, later) = StateFile::open(&dir, &run_dir, state);
         Self {
             id: record.id.clone(),
             dir,
@@ -99,7 +90,8 @@ impl ContainerHandle {
                 execs: Vec::new(),
                 connected: Vec::new(),
             }),
-            disk: Mutex::new(StateUnwritten(behind)),
+            disk: Mutex::new(()),
+            state_file,
             settling: tokio::sync::Mutex::new(None),
             changed: watch::Sender::new(0),
         }
@@ -123,20 +115,24 @@ impl ContainerHandle {
         self.cell().state.status
     }
 
-    /// Changes the state, writes it to the disk and notifies waiting calls.
+    /// Changes the state, saves it and notifies waiting calls.
     ///
-    /// The state records what has already happened, so it changes even if the disk accepts no writes: see [`StateUnwritten`].
-    pub(crate) fn change<T>(&self, durable: bool, change: impl FnOnce(&mut ContainerCell) -> T) -> T {
-        let mut disk = self.disk();
-        let (result, state) = {
-            let mut cell = self.cell();
-            // Nothing is written once the removal has begun.
-            let removed = cell.removed;
-            let result = change(&mut cell);
-            (result, (!removed).then(|| cell.state.clone()))
-        };
-        if let Some(state) = state {
-            self.keep(&mut disk, &state, durable);
+    /// The state records what has already happened, so it changes even if the disk accepts no writes.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut ContainerCell) -> T) -> T {
+        let _in_order = self.disk();
+        let mut cell = self.cell();
+        // Nothing is written once the removal has begun.
+        let is_removed = cell.removed;
+        let before = lasting_part(&cell.state);
+
+        let result = change(&mut cell);
+        let state = cell.state.clone();
+        let is_temporary = cell.record.spec.auto_remove;
+        drop(cell);
+
+        if !is_removed {
+            let must_last = lasting_part(&state) != before;
+            self.state_file.write(state, must_last, is_temporary);
         }
         self.notify_waiters();
         result
@@ -152,37 +148,19 @@ impl ContainerHandle {
         result
     }
 
-    /// Writes the state to the disk if an earlier attempt failed.
+    /// Waits until the state would survive a power failure.
+    pub(crate) async fn sync_state(&self) {
+        let file = self.state_file.clone();
+        blocking(move || file.sync()).await;
+    }
+
+    /// Writes the state to the disk if an earlier attempt failed. Blocks.
     pub(crate) fn retry_state_write(&self) {
-        let mut disk = self.disk();
-        if disk.0 && !self.cell().removed {
-            let state = self.cell().state.clone();
-            self.keep(&mut disk, &state, true);
-        }
+        self.state_file.sync();
     }
 
-    fn disk(&self) -> MutexGuard<'_, StateUnwritten> {
+    fn disk(&self) -> MutexGuard<'_, ()> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn keep(&self, behind: &mut StateUnwritten, state: &ContainerRunState, durable: bool) {
-        let aside = fallback_state_path(&self.run_dir);
-        match write_json(&self.state_path(), state, durable) {
-            Ok(()) if behind.0 => {
-                let _ = std::fs::remove_file(&aside);
-                behind.0 = false;
-            }
-            Ok(()) => {}
-            Err(error) => {
-                if !behind.0 {
-                    tracing::warn!(container = %self.id, %error, "cannot write a container's state; will retry later");
-                }
-                behind.0 = true;
-                if let Err(error) = write_json(&aside, state, false) {
-                    tracing::warn!(container = %self.id, %error, "cannot keep a container's state in the run directory either");
-                }
-            }
-        }
     }
 
     /// Notifies calls that wait for a change.
@@ -230,17 +208,22 @@ impl ContainerHandle {
         }
     }
 
-    /// Removes a state that was kept elsewhere because the disk was full.
-    pub(crate) fn remove_fallback_state(&self) {
-        let _ = std::fs::remove_file(fallback_state_path(&self.run_dir));
+    /// Removes the record for good, after which the rest of the directory counts as a leftover.
+    pub(crate) async fn remove_record(&self) {
+        let file = self.state_file.clone();
+        let record = self.record_path();
+        let dir = self.dir.clone();
+        let removed = blocking(move || {
+            file.discard();
+            fs_err::remove_file(record).and_then(|()| fs_err::File::open(dir)?.sync_all())
+        });
+        if let Some(error) = removed.await.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            tracing::warn!(container = %self.id, %error, "cannot remove a container's record");
+        }
     }
 
     pub(crate) fn record_path(&self) -> PathBuf {
         self.dir.join("container.json")
-    }
-
-    pub(crate) fn state_path(&self) -> PathBuf {
-        self.dir.join("state.json")
     }
 
     pub(crate) fn paths(&self) -> ContainerPaths {

@@ -240,7 +240,9 @@ impl EngineInner {
                     let dir =
                         if file.secret { self.secrets.create_dir(id)? } else { self.container_dir(id).join("files") };
                     fs_err::create_dir_all(&dir)?;
-                    fs_err::write(dir.join(format!("{index}.content")), &*bytes)?;
+                    hoist_toolbox::AtomicWrite::PUBLIC
+                        .durable(!file.secret)
+                        .write(&dir.join(format!("{index}.content")), bytes)?;
                     bytes.clear();
                 }
                 FileContent::HostPath(path) => {

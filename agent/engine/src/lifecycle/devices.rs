@@ -61,7 +61,7 @@ impl EngineInner {
             grant.without_cache(&record.effective.env);
         }
         let mut new = new_mount_points(&grant.edits, root);
-        handle.change(false, |cell| {
+        handle.change(|cell| {
             cell.state.devices = grant.assigned;
             // The mount points from earlier starts still exist.
             new.retain(|place| !cell.state.device_places.contains(place));

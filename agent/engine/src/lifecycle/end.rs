@@ -127,7 +127,7 @@ impl EngineInner {
             handle.change_in_memory(end);
             return self.auto_remove_exited(handle, &record).await;
         }
-        let next = handle.change(false, end);
+        let next = handle.change(end);
         // The container keeps its devices between two runs.
         if next.is_none() {
             self.release_devices(handle);
@@ -174,7 +174,7 @@ impl EngineInner {
     fn retry(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
         let policy = handle.record().spec.restart;
         let now = self.options.clock.now();
-        let next = handle.change(false, |cell| {
+        let next = handle.change(|cell| {
             let exit = ProcessExit { code: 125, signal: None, oom_killed: false, started_at: now, finished_at: now };
             let next = next_restart_delay(cell, policy, &exit);
             if next.is_some() {

@@ -101,7 +101,8 @@ impl EngineInner {
             self.options.networks.request_ports(handle.id.as_str(), ports).await?;
         }
 
-        handle.change(true, |cell| cell.state.withholds_ports = withholds);
+        handle.change(|cell| cell.state.withholds_ports = withholds);
+        handle.sync_state().await;
         Ok(())
     }
 

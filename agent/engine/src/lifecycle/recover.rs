@@ -9,11 +9,12 @@ use std::time::Duration;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{MountKind, RestartPolicy};
 use hoist_runtime::supervisor::{SupervisorReply, SupervisorRequest};
+use hoist_toolbox::damage;
 
 use super::end::wants_restart;
 use super::start::{remove_cgroup, remove_run_dir};
 use crate::Result;
-use crate::container::{ContainerHandle, make_private, read_json};
+use crate::container::{ContainerHandle, STATE_FILE, make_private, read_json};
 use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus};
@@ -38,10 +39,9 @@ pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
                 engine.registry.insert(Arc::new(handle));
             }
             None if !is_unfinished(&entry.path()) => {
-                tracing::error!(
-                    path = %entry.path().display(),
-                    "cannot read a container's record, so it is not listed: repair container.json, or remove the directory"
-                );
+                let remedy =
+                    "cannot read a container's record, so it is not listed: repair the file, or remove its directory";
+                damage::report(&entry.path().join("container.json"), remedy);
                 engine.note_unlisted(&id);
                 ids.insert(id);
             }
@@ -105,12 +105,7 @@ fn load(engine: &EngineInner, id: &ContainerId) -> Option<ContainerHandle> {
         return None;
     }
     restrict_permissions(&dir);
-    // A container that was never started has no state file.
-    let fresh = || ContainerRunState {
-        health: initial_health(&record.spec, &record.effective),
-        ..ContainerRunState::default()
-    };
-    let state: ContainerRunState = read_json(&dir.join("state.json")).unwrap_or_else(fresh);
+    let state = stored_state(&dir, &record);
     if let Err(error) = engine.registry.reserve(&record.name, id) {
         tracing::error!(container = %id, %error, "two containers have the same name");
         return None;
@@ -123,6 +118,23 @@ fn load(engine: &EngineInner, id: &ContainerId) -> Option<ContainerHandle> {
     }
     engine.selinux.adopt(id, &engine.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux));
     Some(ContainerHandle::new(dir, engine.run_dir(id), record, state))
+}
+
+fn stored_state(dir: &Path, record: &ContainerRecord) -> ContainerRunState {
+    let path = dir.join(STATE_FILE);
+    // A container that was never started has no state file.
+    let fresh =
+        ContainerRunState { health: initial_health(&record.spec, &record.effective), ..ContainerRunState::default() };
+    if !path.exists() {
+        return fresh;
+    }
+
+    read_json(&path).unwrap_or_else(|| {
+        if !record.spec.auto_remove {
+            damage::report(&path, &format!("container {} is taken to have been running", record.name));
+        }
+        ContainerRunState { status: ContainerStatus::Running, started_at: Some(record.created), ..fresh }
+    })
 }
 
 /// Makes environments and logs inaccessible to other users of the machine, who could read those of earlier versions.
@@ -148,7 +160,7 @@ async fn adopt(engine: &EngineInner, handle: &ContainerHandle) -> Option<Supervi
         let name = planned.mount.source.as_deref().unwrap_or_default();
         let _ = engine.options.volumes.mount(name, handle.id.as_str());
     }
-    handle.change(false, |cell| {
+    handle.change(|cell| {
         // A start counts even if its engine was killed before it was complete.
         if !cell.state.status.is_up() {
             cell.state.status = ContainerStatus::Running;
@@ -191,10 +203,10 @@ async fn settle(engine: &Arc<EngineInner>, handle: &Arc<ContainerHandle>) -> Res
         _ => restarting,
     };
     if again {
-        handle.change(false, |cell| cell.state.status = ContainerStatus::Restarting);
+        handle.change(|cell| cell.state.status = ContainerStatus::Restarting);
         engine.restart_later(handle, Duration::ZERO);
     } else if restarting {
-        handle.change(false, |cell| cell.state.status = ContainerStatus::Exited);
+        handle.change(|cell| cell.state.status = ContainerStatus::Exited);
     }
     Ok(())
 }

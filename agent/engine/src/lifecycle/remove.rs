@@ -52,7 +52,7 @@ impl EngineInner {
         self.release_devices(handle);
         if let Err(error) = self.remove_files(handle).await {
             // The container stays, so that its removal can be retried.
-            handle.change(false, |cell| {
+            handle.change(|cell| {
                 cell.removed = false;
                 cell.state.status = ContainerStatus::Dead;
                 cell.state.error = error.message();
@@ -119,11 +119,9 @@ impl EngineInner {
         if secrets.exists() {
             let _ = std::fs::remove_dir_all(&secrets);
         }
-        // Remove the record first: without it, the rest is recognised as a leftover.
-        let _ = std::fs::remove_file(handle.record_path());
+        handle.remove_record().await;
         let snapshot = self.options.images.remove_snapshot(handle.id.as_str()).await;
         remove_run_dir(&handle.run_dir);
-        handle.remove_fallback_state();
         match fs_err::remove_dir_all(&handle.dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}

@@ -76,7 +76,19 @@ impl EngineInner {
             self.remove_handle(handle, ContainerRemoveOptions { force: true, volumes: true }).await?;
             return Err(error);
         }
+        if started.is_ok() && !handle.record().spec.auto_remove {
+            self.make_start_last(handle).await;
+        }
         started
+    }
+
+    /// A container whose image has just been pulled would be useless after a power failure without that.
+    async fn make_start_last(&self, handle: &ContainerHandle) {
+        let image = handle.record().image_id.to_string();
+        let (synced, ()) = tokio::join!(self.options.images.sync_image(&image), handle.sync_state());
+        if let Err(error) = synced {
+            tracing::warn!(container = %handle.id, %error, "cannot write a container's image to the disk");
+        }
     }
 
     /// Starts the container; the caller holds `op`.
@@ -95,7 +107,7 @@ impl EngineInner {
         match self.launch(handle, &record, restore).await {
             Ok(started) => {
                 let care = CancellationToken::new();
-                handle.change(false, |cell| {
+                handle.change(|cell| {
                     let state = &mut cell.state;
                     state.status = ContainerStatus::Running;
                     state.pid = Some(started.pid);
@@ -125,7 +137,7 @@ impl EngineInner {
                 self.release_devices(handle);
                 let message = error.message();
                 let code = error.exit_code();
-                handle.change(false, |cell| {
+                handle.change(|cell| {
                     cell.state.error.clone_from(&message);
                     cell.state.exit_code = Some(code);
                     cell.state.pid = None;

@@ -24,12 +24,13 @@ impl EngineInner {
         let handle = self.registry.find(name)?;
         let _op = self.lock_to_stop(&handle, options.timeout).await?;
         if handle.status() == ContainerStatus::Restarting {
-            handle.change(true, |cell| {
+            handle.change(|cell| {
                 cell.care.cancel();
                 cell.state.status = ContainerStatus::Exited;
                 cell.state.stopped_by_hand = true;
             });
             self.publish(&handle, "stop", &[]);
+            handle.sync_state().await;
             return Ok(());
         }
         if !handle.status().is_up() {
@@ -38,6 +39,7 @@ impl EngineInner {
         handle.cell().state.stopped_by_hand = true;
         self.stop_locked(&handle, options).await?;
         self.publish(&handle, "stop", &[]);
+        handle.sync_state().await;
         Ok(())
     }
 
@@ -120,7 +122,7 @@ impl EngineInner {
     /// Marks a running container as stopping and returns how many runs have ended before. Returns `None` if it has just
     /// exited by itself, and cancels a restart that was to follow.
     pub(super) fn mark_stopping(&self, handle: &ContainerHandle) -> Option<u64> {
-        handle.change(false, |cell| {
+        handle.change(|cell| {
             if cell.state.status.is_up() {
                 cell.stopping = true;
                 return Some(cell.exits);
@@ -178,7 +180,9 @@ impl EngineInner {
                  is blocked on a device or a network file system only exits once that responds",
                 KILL_TIMEOUT.as_secs()
             ))
-        })
+        })?;
+        handle.sync_state().await;
+        Ok(())
     }
 
     pub(crate) async fn restart(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
@@ -253,7 +257,7 @@ impl EngineInner {
 }
 
 fn note_frozen(handle: &ContainerHandle, frozen: bool) {
-    handle.change(false, |cell| {
+    handle.change(|cell| {
         if cell.state.status.is_up() {
             cell.state.status = if frozen { ContainerStatus::Paused } else { ContainerStatus::Running };
         }

@@ -64,7 +64,7 @@ impl EngineInner {
         result: HealthResult,
         age: Duration,
     ) {
-        let noted = handle.change(false, |cell| {
+        let noted = handle.change(|cell| {
             let health = cell.state.health.get_or_insert_default();
             let before = health.status;
             apply_check_result(health, check, result, age);

@@ -260,6 +260,7 @@ impl ImageStore {
         for name in names {
             self.tag(&image.id.to_string(), name).await?;
         }
+        self.sync().await?;
         self.image(&self.inner.state.view(), &image.id)
     }
 

@@ -59,7 +59,9 @@ impl ImageStore {
             }],
             ..ImageConfig::default()
         };
-        self.add(&image, vec![layer], options.reference.as_ref(), None).await
+        let added = self.add(&image, vec![layer], options.reference.as_ref(), None).await?;
+        self.sync().await?;
+        Ok(added)
     }
 
     /// Creates an image from a container's snapshot.
@@ -118,7 +120,9 @@ impl ImageStore {
             comment: options.comment.unwrap_or_default(),
             empty_layer: false,
         });
-        self.add(&image, layers, options.reference.as_ref(), base.map(|(id, _)| id.clone())).await
+        let added = self.add(&image, layers, options.reference.as_ref(), base.map(|(id, _)| id.clone())).await?;
+        self.sync().await?;
+        Ok(added)
     }
 
     /// Makes sure that the built-in image exists.
@@ -194,7 +198,7 @@ impl ImageStore {
         self.add_image(&manifest, &config_bytes, &wanted, name, parent).await
     }
 
-    /// Records an image whose blobs exist.
+    /// Records an image whose blobs exist. One that cannot be fetched again must be synced before it is acknowledged.
     pub(super) async fn add_image(
         &self,
         manifest: &Manifest,

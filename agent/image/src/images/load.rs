@@ -180,6 +180,7 @@ impl ImageStore {
             let names = names.into_iter().map(|name| name.with_default_tag().familiar()).collect();
             loaded.push(LoadedImage { id, names });
         }
+        self.sync().await?;
         Ok(loaded)
     }
 

@@ -134,7 +134,8 @@ impl ImageStore {
             let check = |id: &&ImageId| match images.config(id) {
                 Ok(_) => false,
                 Err(error) => {
-                    tracing::warn!(%error, image = %id, "image is damaged and no longer listed");
+                    let remedy = format!("{error}; pull, build or load the image again");
+                    hoist_toolbox::damage::report(&images.inner.blobs.path(id), &remedy);
                     true
                 }
             };
@@ -235,6 +236,14 @@ impl ImageStore {
                 tracing::warn!(%error, "cannot write new images to the disk");
             }
         });
+    }
+
+    /// Waits until the image with this id would survive a power failure, which is usually so already.
+    #[hoist_toolbox::boxed]
+    pub async fn sync_image(&self, id: &str) -> Result<(), Error> {
+        let is_unsynced =
+            |id: ImageId| self.inner.state.view().images.get(&id).is_some_and(|image| image.unsynced.is_some());
+        if id.parse().is_ok_and(is_unsynced) { self.sync().await } else { Ok(()) }
     }
 
     /// Waits until everything that is recorded would survive a power failure.

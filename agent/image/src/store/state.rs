@@ -1,12 +1,12 @@
 //! The records of images and layers, and of their names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_oci::{Descriptor, Digest, ImageId};
-use hoist_toolbox::json;
+use hoist_toolbox::{AtomicWrite, chain, damage, json};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -173,34 +173,71 @@ pub(crate) struct StateFile {
     behind: AtomicBool,
 }
 
+fn read_records(path: &Path) -> Result<Option<StoreRecords>, Error> {
+    let bytes = match fs_err::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| Error::io("read", path, error))?,
+    };
+
+    let malformed = |source| Error::Malformed { what: path.display().to_string(), source };
+    let mut state: StoreRecords = json::from_slice(&bytes).map_err(malformed)?;
+    state.record_members();
+    Ok(Some(state))
+}
+
+/// Without the records, all layers would be collected, also those below containers. So there is a second copy.
+fn copy_path(path: &Path) -> PathBuf {
+    path.with_extension("copy")
+}
+
+fn write_copy(path: &Path, bytes: &[u8]) {
+    let copy = copy_path(path);
+    if AtomicWrite::PRIVATE.durable(false).write_if_changed(&copy, bytes).is_err() {
+        // None is better than one that lacks layers.
+        let _ = std::fs::remove_file(copy);
+    }
+}
+
+/// Returns the records in place of a file that is missing or `unreadable`, and whether they come from its copy.
+fn recover_records(path: &Path, unreadable: Option<Error>) -> Result<(StoreRecords, bool), Error> {
+    match (read_records(&copy_path(path)).ok().flatten(), unreadable) {
+        (Some(state), _) => {
+            damage::report(path, "its copy has taken its place");
+            Ok((state, true))
+        }
+        (None, None) => Ok((StoreRecords { version: FORMAT_VERSION, ..StoreRecords::default() }, false)),
+        (None, Some(error)) => Err(Error::invalid(
+            path.display().to_string(),
+            format!(
+                "{}; restore the file, or remove it to start without images, which leaves volumes alone",
+                chain(&error)
+            ),
+        )),
+    }
+}
+
 impl StateFile {
     /// Reads the records, or starts with none.
     pub(crate) fn open(path: PathBuf) -> Result<StateFile, Error> {
         hoist_toolbox::remove_temporaries(path.parent().unwrap_or(&path));
-        let state = match fs_err::read(&path) {
-            Ok(bytes) => {
-                let what = || path.display().to_string();
-                let mut state: StoreRecords =
-                    json::from_slice(&bytes).map_err(|source| Error::Malformed { what: what(), source })?;
-                state.record_members();
-                if state.version != FORMAT_VERSION {
-                    return Err(Error::invalid(
-                        what(),
-                        format!("has format version {}, but this binary supports {FORMAT_VERSION}", state.version),
-                    ));
-                }
-                state
-            }
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                StoreRecords { version: FORMAT_VERSION, ..StoreRecords::default() }
-            }
-            Err(e) => return Err(Error::io("read", path, e)),
+        let (state, is_from_copy) = match read_records(&path) {
+            Ok(Some(state)) => (state, false),
+            lost => recover_records(&path, lost.err())?,
         };
+        if state.version != FORMAT_VERSION {
+            let why = format!("has format version {}, but this binary supports {FORMAT_VERSION}", state.version);
+            return Err(Error::invalid(path.display().to_string(), why));
+        }
+
+        // A power failure or an earlier release may have left an outdated copy.
+        if let Some(bytes) = std::fs::read(&path).ok().filter(|_| !is_from_copy) {
+            write_copy(&path, &bytes);
+        }
         Ok(StateFile {
             path,
             current: RwLock::new(Arc::new(state)),
             writer: tokio::sync::Mutex::new(()),
-            behind: AtomicBool::new(false),
+            behind: AtomicBool::new(is_from_copy),
         })
     }
 
@@ -231,7 +268,10 @@ impl StateFile {
             let path = self.path.clone();
             let bytes = serde_json::to_vec(&state)
                 .map_err(|source| Error::Malformed { what: path.display().to_string(), source })?;
-            let written = crate::blocking::blocking(move || write_atomically(&path, &bytes)).await;
+            let written = crate::blocking::blocking(move || {
+                write_atomically(&path, &bytes).inspect(|()| write_copy(&path, &bytes))
+            })
+            .await;
             match written {
                 Err(error) if error.is_disk_full() && state.is_part_of(&self.view()) => {
                     tracing::warn!(%error, "the disk is full: the image removal will be saved later");

@@ -60,7 +60,7 @@ impl NetworkCore {
         self.unpin_secure()
     }
 
-    fn unpin_secure(&self) -> Result<(), Error> {
+    pub(super) fn unpin_secure(&self) -> Result<(), Error> {
         let path = self.secure_pin();
         netns::unpin(&path).map_err(|source| Error::Namespace { path, action: "unpin", source })
     }

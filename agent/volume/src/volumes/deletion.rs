@@ -51,6 +51,9 @@ impl VolumeStore {
 
         tracing::info!(volume = name, %cause, is_in_trash, "deleted a volume");
         end_claims();
+        if cause != DeletionCause::Container {
+            fs_err::File::open(&self.inner.root)?.sync_all()?;
+        }
         if !is_in_trash {
             erase(&doomed)?;
         }

@@ -109,7 +109,10 @@ impl VolumeStore {
         let mut claims = if cause == DeletionCause::Down { self.claims_on(&[name.to_owned()]) } else { Vec::new() };
         claims.retain(|claim| claim.all_data().any(|data| data.kind == DataKind::AnonymousVolume));
         let note = serde_json::to_vec(&DeletionNote { name: name.to_owned(), cause, claims });
-        if let Err(error) = note.map_err(Into::into).and_then(|note| fs_err::write(place.join(NOTE_FILE), note)) {
+        if let Err(error) = note
+            .map_err(Into::into)
+            .and_then(|note| hoist_toolbox::AtomicWrite::PRIVATE.write(&place.join(NOTE_FILE), &note))
+        {
             tracing::warn!(volume = name, %error, "cannot note why a volume was deleted");
         }
 

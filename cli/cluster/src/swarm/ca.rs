@@ -1,13 +1,16 @@
 //! `hoist swarm ca`
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hoist_args::swarm::CaArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
+use hoist_docker::dto::node::Node;
 
 use super::{inspect, nanoseconds, put};
 
 const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Long enough for most reboots.
+const ABSENT_NODE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Shows the root certificate, or replaces it and waits until all nodes have new certificates.
 #[hoist_toolbox::boxed(local)]
@@ -48,14 +51,43 @@ pub async fn run(cx: &Context, args: CaArgs) -> CommandResult {
         if !args.quiet {
             cx.printer.say("waiting until all nodes have certificates from the new root CA");
         }
-        loop {
-            swarm = inspect(cx).await?;
-            if !swarm.root_rotation_in_progress {
-                break;
-            }
-            tokio::time::sleep(ROTATION_POLL_INTERVAL).await;
+        wait_for_rotation(cx).await?;
+        swarm = inspect(cx).await?;
+        if !args.quiet {
+            cx.printer
+                .say("save a new snapshot: after the restore of an earlier one, all nodes would have to join again");
         }
     }
     cx.printer.text(swarm.tls_info.trust_root.unwrap_or_default())?;
     Ok(Exit::OK)
+}
+
+async fn wait_for_rotation(cx: &Context) -> Result<(), Failure> {
+    let began = Instant::now();
+    let mut named = String::new();
+
+    while inspect(cx).await?.root_rotation_in_progress {
+        let mut nodes: Vec<Node> = cx.client.get("/nodes").answer().await?;
+        nodes.retain(|node| {
+            node.status.state == "down"
+                && node.description.tls_info.trust_root.as_ref().is_some_and(|root| !root.is_empty())
+        });
+        let away = nodes
+            .iter()
+            .map(|node| format!("{} ({})", node.description.hostname, node.id))
+            .collect::<Vec<_>>()
+            .join(", ");
+
+        if !away.is_empty() && began.elapsed() > ABSENT_NODE_TIMEOUT {
+            let failure =
+                Failure::new(format!("the former root CA is still trusted, because these nodes are down: {away}"));
+            return Err(failure.hint("the rotation ends by itself once they are back, or removed with hoist node rm"));
+        }
+        if !away.is_empty() && away != named {
+            cx.printer.warn(format!("the rotation waits for these nodes, which are down: {away}"));
+            named = away;
+        }
+        tokio::time::sleep(ROTATION_POLL_INTERVAL).await;
+    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! `hoist swarm snapshot save` and `hoist swarm snapshot restore`
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, BufRead, IsTerminal},
     path::Path,
 };
@@ -15,6 +15,7 @@ use hoist_cli_base::{
 use hoist_docker::dto::image::ImageInspectResponse;
 use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY_HEADER as KEY};
 use hoist_link::UnlockKey;
+use hoist_proto::spec::Job;
 use hoist_toolbox::AtomicWrite;
 
 /// Writes the cluster's whole state to an encrypted file.
@@ -110,9 +111,11 @@ pub async fn restore(cx: &Context, args: SnapshotRestoreArgs) -> CommandResult {
         .await?;
     cx.printer.line(format!(
         "Swarm restored: current node ({node}) is now its only manager.\n\n\
-         Workers that know this machine's address reconnect automatically. Other managers and workers must leave the\n\
+         Nodes that know this machine's address reconnect automatically, as workers. All others must leave the\n\
          swarm and join it again. Check 'hoist node ls', and remove lost nodes with 'hoist node rm'."
     ))?;
+    tell_what_went_back(cx).await?;
+
     let images = images(cx).await?;
     let missing: Vec<&str> =
         images.iter().filter(|(_, found)| **found == ImageOrigin::Missing).map(|(name, _)| &**name).collect();
@@ -124,6 +127,28 @@ pub async fn restore(cx: &Context, args: SnapshotRestoreArgs) -> CommandResult {
         ));
     }
     Ok(Exit::OK)
+}
+
+/// The snapshot knows nothing of later releases and jobs, so the user has to compare.
+async fn tell_what_went_back(cx: &Context) -> Result<(), Failure> {
+    let services: Vec<Service> = cx.client.get("/services").answer().await?;
+    cx.printer.line("\nServices run as they were in the snapshot. Deploy again what was changed or created since.")?;
+    for service in services {
+        let image = service.spec.task_template.container_spec.map(|container| container.image).unwrap_or_default();
+        cx.printer.line(format!("    {} ({image})", service.spec.name))?;
+    }
+
+    let jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
+    let is_held = |job: &&Job| job.status.held && !job.status.state.is_final();
+    let held: BTreeSet<u64> = jobs.iter().filter(is_held).map(|job| job.number).collect();
+    if !held.is_empty() {
+        let numbers: Vec<String> = held.iter().map(u64::to_string).collect();
+        cx.printer.warn(format!(
+            "waiting jobs are held, since they may have run after the snapshot. To run them: hoist job release {}",
+            numbers.join(" ")
+        ));
+    }
+    Ok(())
 }
 
 fn read_key(file: &Path) -> Result<UnlockKey, Failure> {

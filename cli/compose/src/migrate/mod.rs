@@ -39,6 +39,11 @@ pub async fn run(context: &Context, args: MigrateArgs) -> CommandResult {
     let plan = Plan::new(context, &source, &args).await?;
     let steps = plan.steps();
     print_steps(context, &steps, args.format)?;
+    let migrated = || plan.workloads.iter().filter(|workload| workload.step.action.is_work());
+    if migrated().next().is_some() && args.format != PlanFormat::Json {
+        context.printer.say("Files that containers have written outside of their volumes and mounts are not migrated.");
+    }
+
     plan.check_space(context)?;
     if args.dry_run {
         return Ok(Exit::OK);
@@ -51,7 +56,16 @@ pub async fn run(context: &Context, args: MigrateArgs) -> CommandResult {
         }
         failures = execute::run(context, &source, &plan, args.progress).await?;
     }
-    for failure in &failures {
+
+    let outcome = report(context, &source, &steps, &failures);
+    for warning in migrated().flat_map(|workload| workload.reboot_warnings(source.name)) {
+        context.printer.warn(warning);
+    }
+    outcome
+}
+
+fn report(context: &Context, source: &SourceEngine, steps: &[&Step], failures: &[Failure]) -> CommandResult {
+    for failure in failures {
         context.printer.failure(failure);
     }
     let blocked: Vec<String> =
@@ -64,7 +78,7 @@ pub async fn run(context: &Context, args: MigrateArgs) -> CommandResult {
     if !failures.is_empty() {
         return Ok(Exit::FAILED);
     }
-    context.printer.say(match has_work {
+    context.printer.say(match steps.iter().any(|step| step.action.is_work()) {
         true => format!("Migration complete. {} still has all its data.", source.name),
         false => "Nothing to migrate.".to_owned(),
     });

@@ -189,16 +189,19 @@ impl Workload {
     }
 
     fn add_warnings(&mut self, around: &Surroundings<'_>) {
-        let engine = around.source.name;
-        for container in &self.containers {
-            let name = inventory::name_of(container);
-            if container.host_config.restart_policy.name == "always" {
-                let command = format!("{} update --restart no {name}", engine.to_lowercase());
-                self.step
-                    .notes
-                    .push(format!("{engine} starts {name} again after a reboot, unless you run \"{command}\""));
-            }
-        }
+        self.step.notes.extend(self.reboot_warnings(around.source.name));
+    }
+
+    /// The original would then run beside the migrated container, and write to the same directories of the host.
+    pub fn reboot_warnings(&self, engine: &str) -> Vec<String> {
+        let warning = |name: &str| {
+            let command = format!("{} update --restart no {name}", engine.to_lowercase());
+            format!("{engine} starts {name} again after a reboot, unless you run \"{command}\"")
+        };
+
+        let restarting =
+            self.containers.iter().filter(|container| container.host_config.restart_policy.name == "always");
+        restarting.map(|container| warning(inventory::name_of(container))).collect()
     }
 
     /// Returns the place of one of the project's anonymous volumes.

@@ -1,0 +1,51 @@
+//! Makes a manager stand down once it hears of a recovery that has replaced it.
+//!
+//! The connections themselves refuse such a manager (`hoist_link::NodeLink`). But several of them may still be a majority
+//! among themselves, and would go on running tasks and making backups.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use hoist_link::NodeLink;
+use hoist_manager::control::ControlApi;
+use tokio::sync::mpsc;
+
+use super::{MembershipCommand, remotes::Remotes};
+
+const GREETING_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Saves each later generation. `manager` is set while this node runs as one.
+pub async fn follow(
+    link: NodeLink,
+    remotes: Arc<Remotes>,
+    manager: Option<ControlApi>,
+    wishes: mpsc::Sender<MembershipCommand>,
+) {
+    let mut generation = link.generation();
+    let mut known = link.credentials().identity().subject.generation;
+    loop {
+        known = tokio::select! {
+            Ok(later) = generation.wait_for(|generation| *generation > known) => *later,
+            () = greet_missing_managers(&link, manager.as_ref()) => continue,
+        };
+        tracing::warn!(generation = known, "the cluster has been recovered; its former managers no longer count");
+        remotes.save_generation(known);
+
+        if manager.is_some() {
+            // The supervisor ends this loop.
+            let _ = wishes.send(MembershipCommand::Restart).await;
+        }
+    }
+}
+
+/// A snapshot is restored at the address of a lost manager, but under another id, so raft never connects to it.
+async fn greet_missing_managers(link: &NodeLink, manager: Option<&ControlApi>) {
+    let Some(control) = manager else { return std::future::pending().await };
+    tokio::time::sleep(GREETING_INTERVAL).await;
+
+    let addresses: Vec<String> = control.store().view(|tables| {
+        let missing = tables.nodes().iter().filter(|node| node.raft.as_ref().is_some_and(|raft| !raft.reachable));
+        missing.map(|node| node.address.clone()).collect()
+    });
+    join_all(addresses.iter().map(|address| link.greet(address)).collect::<Vec<_>>()).await;
+}
