@@ -1,5 +1,10 @@
 //! Backups with the real restic, of real databases.
 
+mod coverage;
+mod drills;
+mod jobs;
+mod keeping;
+
 use std::{fs, path::Path};
 
 use crate::support::lab::TestLab;
@@ -92,6 +97,24 @@ fn host_with_notes(backup: &str) -> TestHost {
     host
 }
 
+fn host_with_project(file: &str) -> TestHost {
+    let host = TestHost::new();
+    host.busybox();
+    host.write("compose.yaml", file);
+    shell(&host, "hoist backup target add offsite $PWD/offsite >key; hoist up -d --wait").ok();
+    host
+}
+
+fn write_note(host: &TestHost, text: &str) {
+    shell(host, &format!("hoist compose exec -T db sh -c 'echo {text} >/data/note'")).ok();
+}
+
+#[track_caller]
+fn restored_note(host: &TestHost) -> String {
+    shell(host, "hoist backup restore shop_data --as copy").ok();
+    shell(host, "hoist run --rm -v copy:/data busybox cat /data/note; hoist volume rm copy >&2").ok()
+}
+
 fn host_without_target(backup: &str) -> TestHost {
     let host = TestHost::new();
     host.busybox();
@@ -109,14 +132,13 @@ fn host_without_target(backup: &str) -> TestHost {
 fn a_restore_keeps_what_it_replaces_and_restic_alone_can_do_it() {
     let host = host_with_notes("{to: offsite, keep: {last: 2}}");
     let note = |volume: &str| shell(&host, &format!("hoist run --rm -v {volume}:/data busybox cat /data/note")).ok();
-    let write = |text: &str| shell(&host, &format!("hoist compose exec -T db sh -c 'echo {text} >/data/note'")).ok();
     for text in ["second", "third", "fourth"] {
         shell(&host, "hoist backup run shop_data").ok();
-        write(text);
+        write_note(&host, text);
     }
     let times = shell(&host, "hoist backup ls --format '{{.Time}}'").ok();
-    assert_eq!(times.lines().count(), 2, "{times}");
-    shell(&host, &format!("hoist backup restore shop_data --at {} --as older", times.lines().next().unwrap())).ok();
+    assert_eq!(times.lines().count(), 3, "recent ones stay, whatever keep says: {times}");
+    shell(&host, &format!("hoist backup restore shop_data --at {} --as older", times.lines().nth(1).unwrap())).ok();
     assert_eq!(note("older"), "second\n");
     assert!(shell(&host, "hoist backup restore shop_data --as older").fails(1).contains("older"));
     assert!(shell(&host, "hoist backup restore shop_data").fails(1).contains("is in use"));

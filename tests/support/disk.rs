@@ -20,6 +20,31 @@ impl TestDisk {
         Self::mount(directory, "truncate -s 4G $0.xfs; mkfs.xfs -q $0.xfs; mount -o loop $0.xfs $0; rm $0.xfs")
     }
 
+    /// A loop device with `ext4` or `xfs`, which can lose what has not been synced.
+    pub fn with_cache(directory: &Path, file_system: &str) -> Self {
+        let make = format!("truncate -s 4G $0.disk; mkfs.{file_system} -q $0.disk; mount -o loop $0.disk $0");
+        let disk = Self::mount(directory, &make);
+        disk.shell("sync -f $0");
+        disk
+    }
+
+    /// Lets nothing reach the device any more, not even the journal. This works for ext4 too.
+    pub fn cut_power(&self) {
+        self.shell("xfs_io -x -c shutdown $0");
+    }
+
+    /// Mounts what had reached the device. That takes a copy, since other tests' namespaces may still hold the device.
+    pub fn restore_power(&self) {
+        self.shell(
+            "options=loop$(findmnt -no FSTYPE $0 | sed -n s/xfs/,nouuid/p)
+            cp --sparse=always $0.disk $0.copy; mv $0.copy $0.disk; umount -cl $0; mount -o $options $0.disk $0",
+        );
+    }
+
+    fn shell(&self, script: &str) {
+        run(Command::new("sh").args(["-ec", script]).arg(&self.0)).ok();
+    }
+
     /// Hoist takes an unknown FUSE for a file system that other machines can mount too.
     pub fn fuse(directory: &Path) -> Self {
         Self::mount(directory, "mkdir $0.files; bindfs $0.files $0")
@@ -33,7 +58,7 @@ impl TestDisk {
     fn mount(directory: &Path, command: &str) -> Self {
         let script = format!("mv $0 $0.kept; mkdir $0; {command}; cp -a $0.kept/. $0; rm -r $0.kept");
         let disk = Self(directory.to_owned());
-        run(Command::new("sh").args(["-ec", &script]).arg(directory)).ok();
+        disk.shell(&script);
         disk
     }
 

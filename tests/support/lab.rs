@@ -4,13 +4,13 @@ use std::{
     fs::Permissions,
     net::TcpListener,
     os::unix::fs::PermissionsExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command},
     sync::OnceLock,
     thread,
 };
 
-use super::{CommandOutput, HOIST, logs, namespace, run};
+use super::{CommandOutput, HOIST, disk::TestDisk, logs, namespace, run};
 
 /// The address at which the machines reach the servers of the test.
 pub const LAB_HOST: &str = "10.213.0.254";
@@ -98,6 +98,33 @@ impl TestLab {
         let file = self.path().join(format!("r/lab/lab/{node}/hoist.pid"));
         let pid = std::fs::read_to_string(file).expect("the daemon runs");
         run(Command::new("kill").args(["-s", signal, pid.trim()])).ok();
+    }
+
+    pub fn data_root(&self, node: &str) -> PathBuf {
+        self.path().join("d/lab/lab").join(node)
+    }
+
+    /// Switches a machine off, and loses what it had not synced to `disk`, which has its data root.
+    pub fn cut_power(&self, node: &str, disk: &TestDisk) {
+        let config =
+            std::fs::read(self.data_root(node).with_extension("json")).expect("the machine has a configuration");
+        let config: serde_json::Value = serde_json::from_slice(&config).expect("it is JSON");
+        let cgroup = config["cgroup-parent"].as_str().expect("the machine has a cgroup of its own");
+
+        // The end of a container syncs the disk, so that goes first; and no process must notice.
+        self.signal_daemon(node, "STOP");
+        let stop_containers = "kill -STOP $(grep -lsF \"/$0/\" /proc/[0-9]*/cgroup | cut -d/ -f3)";
+        run(Command::new("sh").args(["-c", stop_containers, cgroup]));
+        disk.cut_power();
+
+        self.lab(&["kill", node]).ok();
+        disk.restore_power();
+    }
+
+    pub fn change_address(&self, node: &str, address: &str) {
+        let script =
+            format!("ip addr flush dev eth0; ip addr add {address}/24 dev eth0; ip route add default via {LAB_HOST}");
+        self.lab(&["exec", node, "--", "sh", "-ec", &script]).ok();
     }
 
     /// Runs `hoist …` with a machine's daemon.

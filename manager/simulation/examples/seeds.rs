@@ -1,5 +1,5 @@
 //! Runs the simulation for many seeds: `cargo run --release -p hoist-simulation --example seeds -- --seeds 1000
-//! [--from N] [--managers N] [--agents N] [--seconds N] [--lost-notes 1] [--moves 1]`; one seed with its log:
+//! [--from N] [--managers N] [--agents N] [--seconds N] [--lost-notes 1] [--moves 1] [--backups 1]`; one seed with its log:
 //! `RUST_LOG=info … --seeds 1 --from N`. With `--repeats N`, a seed also fails unless it takes the same course N more times.
 #![allow(clippy::print_stdout)] // it prints its results
 
@@ -46,11 +46,12 @@ fn main() -> ExitCode {
             "--managers" => setup.managers = usize::try_from(value).unwrap_or(usize::MAX),
             "--agents" => setup.agents = usize::try_from(value).unwrap_or(usize::MAX),
             "--lost-notes" => setup.notes_get_lost = value > 0,
+            "--backups" => setup.backs_up = value > 0,
             "--moves" => setup.moves_volume = value > 0,
             "--seconds" => setup.faults = Duration::from_secs(value),
             _ => {
                 println!(
-                    "unknown option {word}; there are --seeds, --from, --repeats, --managers, --agents, --lost-notes, --moves and --seconds"
+                    "unknown option {word}; there are --seeds, --from, --repeats, --managers, --agents, --lost-notes, --moves, --backups and --seconds"
                 );
                 return ExitCode::from(2);
             }

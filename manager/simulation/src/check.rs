@@ -214,6 +214,7 @@ pub(crate) fn check_converged(world: &SimulatedCluster) -> Result<(), String> {
         if let Some(moving) = tables.automation().and_then(|automation| automation.moves.values().next()) {
             return Err(format!("a move is not finished: {moving:?}"));
         }
+        crate::backups::check_jobs(world, tables)?;
         let protocol = tables.cluster().map(|cluster| cluster.protocol);
         if protocol != Some(Protocol::NEWEST) {
             return Err(format!(

@@ -8,6 +8,7 @@ use hoist_proto::protocol::Protocol;
 use hoist_proto::spec::{DataKind, Mount, MountKind, ServiceMode, Task, VolumePolicy};
 
 use crate::{
+    backups,
     check::{key_of, slot_of},
     claims::{SHARED_DIRECTORY, SLOT_PLACEHOLDER},
     client::service,
@@ -29,6 +30,7 @@ const TWO_VOLUMES_SERVICE: &str = "two-volumes";
 const NEIGHBOUR_SERVICE: &str = "neighbour";
 /// A service with a directory on every node.
 const GLOBAL_SERVICE: &str = "global";
+pub(crate) const BACKED_UP_SERVICES: [&str; 4] = [DATABASE_SERVICE, SLOTS_SERVICE, TWO_VOLUMES_SERVICE, GLOBAL_SERVICE];
 /// The label with the number of a job's tasks.
 pub(crate) const TASK_COUNT_LABEL: &str = "simulation.tasks";
 
@@ -82,11 +84,22 @@ fn check_homes(world: &SimulatedCluster) -> Result<(), String> {
 }
 
 /// Creates a service for each kind of data.
-pub(crate) async fn create(control: &ControlApi) -> Result<(), ControlError> {
+pub(crate) async fn create(control: &ControlApi, backs_up: bool) -> Result<(), ControlError> {
+    let with_policy = |name: &str| {
+        let mut spec = service(name, 1, false);
+        if backs_up && BACKED_UP_SERVICES.contains(&name) {
+            spec.labels.extend(backups::policy_labels());
+        }
+        spec
+    };
+    if backs_up {
+        backups::add_target(control).await?;
+    }
+
     let driver_options = [("type".to_owned(), "nfs".to_owned())].into();
     let shared = Mount { source: Some("shared".into()), driver_options, ..local_volume() };
     for (name, mount) in [(DATABASE_SERVICE, local_volume()), (SINGLE_WRITER_SERVICE, shared)] {
-        let mut spec = service(name, 1, false);
+        let mut spec = with_policy(name);
         spec.task.container.mounts.push(mount);
         control.create_service(spec).await?;
     }
@@ -110,7 +123,7 @@ pub(crate) async fn create(control: &ControlApi) -> Result<(), ControlError> {
         (NEIGHBOUR_SERVICE, replicated(1), vec![volume("second")]),
         (GLOBAL_SERVICE, ServiceMode::Global, vec![directory("/srv/node")]),
     ] {
-        let mut spec = service(name, 1, false);
+        let mut spec = with_policy(name);
         spec.mode = mode;
         spec.labels.insert(VolumePolicy::VOLUMES_LABEL.into(), "stay".into());
         spec.task.container.mounts = mounts;

@@ -16,6 +16,8 @@
 #![forbid(unsafe_code)]
 
 mod agent;
+mod backup_model;
+mod backups;
 mod check;
 mod claims;
 mod client;
@@ -52,6 +54,8 @@ pub struct SimulationSetup {
     pub notes_get_lost: bool,
     /// Whether the database's volume is moved between the agents all the time.
     pub moves_volume: bool,
+    /// Whether services are backed up and restored all the time.
+    pub backs_up: bool,
     /// The chance, in thousandths, that most managers are destroyed in the end, and the cluster is recovered from the rest.
     pub majority_loss_permille: u32,
 }
@@ -65,6 +69,7 @@ impl Default for SimulationSetup {
             disks_lie: false,
             notes_get_lost: false,
             moves_volume: false,
+            backs_up: false,
             majority_loss_permille: 300,
         }
     }

@@ -13,12 +13,12 @@ use crate::{
     client::{send_request, some_manager},
     containers::SimulatedContainers,
     data::DATABASE_VOLUME,
-    machine::ManagerHandles,
+    machine::{ManagerHandles, ManagerMachine},
     network::HostIndex,
     world::SimulatedCluster,
 };
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOST_ANSWER_PERMILLE: u32 = 40;
 
 /// The agents as one manager reaches them.
@@ -75,6 +75,15 @@ impl VolumeNodes for AgentVolumes<'_> {
     fn report(&self, _: &str, _: &str) {}
 }
 
+pub(crate) async fn term_ends(machine: &ManagerMachine, leader: &ManagerHandles) {
+    let term = leader.leadership.status().term;
+    let is_leading = |running: ManagerHandles| running.leadership.leads() && running.leadership.status().term == term;
+
+    while machine.manager_if_not_restarted(leader.life).is_some_and(is_leading) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Carries out moves whenever a manager considers itself the leader.
 pub(crate) async fn run_mover(world: Rc<SimulatedCluster>, manager: HostIndex) {
     loop {
@@ -82,17 +91,10 @@ pub(crate) async fn run_mover(world: Rc<SimulatedCluster>, manager: HostIndex) {
         let machine = &world.machines[manager];
         let Some(leader) = machine.running_manager().filter(|running| running.leadership.leads()) else { continue };
         let Some(id) = leader.store.view(|tables| tables.automation()?.moves.keys().next().cloned()) else { continue };
-        let (nodes, term) = (AgentVolumes { world: &world, manager }, leader.leadership.status().term);
-        let is_leading =
-            |running: ManagerHandles| running.leadership.leads() && running.leadership.status().term == term;
-        let term_ends = async {
-            while machine.manager_if_not_restarted(leader.life).is_some_and(is_leading) {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
+        let nodes = AgentVolumes { world: &world, manager };
         tokio::select! {
             biased;
-            () = term_ends => {}
+            () = term_ends(machine, &leader) => {}
             () = leader.control.carry_out_move(&id, &nodes) => {}
         }
     }

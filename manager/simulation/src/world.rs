@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     SimulationSetup,
     agent::SimulatedAgent,
-    check,
+    backup_model::SimulatedBackups,
+    backups, check,
     client::{self, ExpectedState},
     data, faults, linear,
     machine::ManagerMachine,
@@ -52,6 +53,8 @@ pub(crate) struct SimulatedCluster {
     pub(crate) known: RefCell<ExpectedState>,
     clients: usize,
     pub(crate) moves_volume: bool,
+    backs_up: bool,
+    pub(crate) backups: RefCell<SimulatedBackups>,
     raft_ids: Cell<u64>,
     /// Whether a manager has lost its log. No other manager may be lost before all of them are complete again.
     pub(crate) lacks_a_log: Cell<bool>,
@@ -80,6 +83,9 @@ pub struct SimulationCounts {
     pub forced: usize,
     /// Moves of the database's volume that were completed.
     pub moves: usize,
+    /// How often a node replaced files by those of a backup.
+    pub restores: usize,
+    pub removed_backups: usize,
     /// Writes to the log.
     pub writes: u64,
 }
@@ -95,6 +101,8 @@ impl SimulationCounts {
         self.roles += other.roles;
         self.forced += other.forced;
         self.moves += other.moves;
+        self.restores += other.restores;
+        self.removed_backups += other.removed_backups;
         self.writes += other.writes;
     }
 }
@@ -104,15 +112,16 @@ impl SimulatedCluster {
         hoist_proto::id::set_thread_seed(Some(seed));
         let (chance, began) = (SeededRng::new(seed), Instant::now());
         let machines: Vec<_> = (0..setup.managers).map(|host| ManagerMachine::new(host, began)).collect();
+        let needs_newest = setup.moves_volume || setup.backs_up;
         // Some clusters begin with an older version, and are upgraded machine by machine.
-        if chance.with_permille(500) && !setup.moves_volume {
+        if chance.with_permille(500) && !needs_newest {
             let are_older = machines.iter().filter(|machine| machine.host == 0 || chance.with_permille(700));
             are_older.for_each(|machine| machine.program.set(Protocol::OLDEST));
         }
         let agents: Vec<_> = (0..setup.agents)
             .map(|number| Rc::new(SimulatedAgent::new(setup.managers + number, number, setup.managers, began, seed)))
             .collect();
-        if setup.moves_volume {
+        if needs_newest {
             agents.iter().for_each(|agent| agent.protocol.set(Protocol::NEWEST));
         }
         Rc::new(Self {
@@ -124,6 +133,8 @@ impl SimulatedCluster {
             known: RefCell::default(),
             clients: REGISTER_CLIENTS + 3,
             moves_volume: setup.moves_volume,
+            backs_up: setup.backs_up,
+            backups: RefCell::default(),
             raft_ids: Cell::new(setup.managers as u64),
             lacks_a_log: Cell::default(),
             demoted: Cell::new(began),
@@ -212,7 +223,7 @@ impl SimulatedCluster {
     async fn run_through(self: &Rc<Self>, setup: &SimulationSetup) -> Result<(), String> {
         self.bootstrap().await?;
         let first = self.machines[0].running_manager().ok_or("the first manager is not running")?;
-        data::create(&first.control).await.map_err(|error| error.to_string())?;
+        data::create(&first.control, setup.backs_up).await.map_err(|error| error.to_string())?;
         drop(first);
         if setup.disks_lie {
             self.machines.iter().for_each(|machine| machine.disk.borrow().ignore_syncs());
@@ -224,6 +235,9 @@ impl SimulatedCluster {
             tokio::task::spawn_local(membership::follow(self.clone(), machine));
             if setup.moves_volume {
                 tokio::task::spawn_local(moves::run_mover(self.clone(), machine));
+            }
+            if setup.backs_up {
+                tokio::task::spawn_local(backups::run_jobs(self.clone(), machine));
             }
         }
         let mut watch = check::InvariantChecker::default();
@@ -243,6 +257,8 @@ impl SimulatedCluster {
         counts.operations = known.history.len();
         counts.services = known.services.len();
         counts.jobs = known.jobs.len();
+        counts.restores = self.backups.borrow().installed.len();
+        counts.removed_backups = self.backups.borrow().removals;
         counts.writes = self
             .machines
             .iter()
@@ -265,6 +281,9 @@ impl SimulatedCluster {
         tokio::task::spawn_local(membership::run_role_client(self.clone(), first + REGISTER_CLIENTS + 2));
         if self.moves_volume {
             tokio::task::spawn_local(moves::run_move_client(self.clone(), first + REGISTER_CLIENTS));
+        }
+        if self.backs_up {
+            tokio::task::spawn_local(backups::run_client(self.clone(), first + REGISTER_CLIENTS));
         }
         tokio::task::spawn_local(faults::run(self.clone()));
         if self.seed.is_multiple_of(3) {

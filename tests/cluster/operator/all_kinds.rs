@@ -15,6 +15,9 @@ pub const PROJECT: &str = "kinds";
 pub const IMAGES: &str = "writers.tar";
 /// The services that can follow their volumes to another node.
 pub const MOVABLE: [&str; 6] = ["named", "anonymous", "image", "below", "two", "left"];
+/// The services with data that no other one writes to.
+pub const RESTORABLE: [&str; 9] =
+    ["named", "anonymous", "image", "below", "relative", "absolute", "slots", "two", "global"];
 
 pub fn save_images(lab: &TestLab) {
     writers::build_archive(lab);

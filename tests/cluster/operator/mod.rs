@@ -14,6 +14,7 @@ use std::{
 };
 
 use client::Client;
+use plan::Step;
 use steps::Operator;
 
 use crate::support::disk::TestDisk;
@@ -37,25 +38,35 @@ fn the_guarantees_hold_with_the_third_seed() {
     try_seed(2);
 }
 
+#[test]
+fn the_guarantees_hold_with_every_kind_of_recovery() {
+    try_rounds("the plan", plan::all_recoveries());
+}
+
 fn try_seed(offset: u64) {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let seed = number("HOIST_OPERATOR_SEED").unwrap_or(1) + offset;
-    let rounds = number("HOIST_OPERATOR_ROUNDS").unwrap_or(3);
-    let mut history = Vec::new();
-    let result = panic::catch_unwind(AssertUnwindSafe(|| operate(seed, rounds, &mut history)));
-    assert!(result.is_ok(), "seed {seed} failed (tests/soak --seed {seed}) after:\n{}", history.join("\n"));
+    let mut rng = fastrand::Rng::with_seed(seed);
+
+    let rounds = (0..number("HOIST_OPERATOR_ROUNDS").unwrap_or(3)).map(|_| plan::round(&mut rng));
+    try_rounds(&format!("tests/soak --seed {seed}"), rounds.collect());
 }
 
-fn operate(seed: u64, rounds: u64, history: &mut Vec<String>) {
+fn try_rounds(name: &str, rounds: Vec<Vec<Step>>) {
+    let mut history = Vec::new();
+    let result = panic::catch_unwind(AssertUnwindSafe(|| operate(rounds, &mut history)));
+    assert!(result.is_ok(), "{name} failed after:\n{}", history.join("\n"));
+}
+
+fn operate(rounds: Vec<Vec<Step>>, history: &mut Vec<String>) {
     let lab = project::start_lab();
     let _shared = TestDisk::fuse(&lab.path().join("shared"));
     let client = Client::default();
     let mut operator = Operator::deploy(&lab, &client);
-    let mut rng = fastrand::Rng::with_seed(seed);
     thread::scope(|scope| {
         let _writing = client.start(scope, &lab);
-        for round in 1..=rounds {
-            for step in plan::round(&mut rng) {
+        for (round, steps) in (1..).zip(rounds) {
+            for step in steps {
                 history.push(format!("round {round}: {step:?}"));
                 history.extend(operator.take(step).map(|remark| format!("    {remark}")));
                 checks::assert_safe(&lab, &client);

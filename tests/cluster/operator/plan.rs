@@ -2,7 +2,10 @@
 
 use fastrand::Rng;
 
-use super::{MANAGERS, NODES, WORKERS, all_kinds::MOVABLE};
+use super::{
+    MANAGERS, NODES, WORKERS,
+    all_kinds::{MOVABLE, RESTORABLE},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quality {
@@ -16,6 +19,17 @@ pub enum Target {
     Node(&'static str),
     /// The node on which a service ran at the beginning of the round.
     NodeOf(&'static str),
+}
+
+/// A step that begins with all machines running and connected.
+#[derive(Debug, Clone, Copy)]
+pub enum Recovery {
+    ForceNewCluster(&'static str),
+    RestoreSnapshot(&'static str),
+    RestoreInPlace(&'static str),
+    SwitchLock,
+    Demote(&'static str),
+    ChangeAddress(Target),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +58,8 @@ pub enum Step {
     Disconnect(Target),
     DisconnectFromManagers(Target),
     Rejoin(&'static str),
+    RotateRoot,
+    Recover(Recovery),
     WaitSeconds(u64),
 }
 
@@ -56,6 +72,9 @@ pub fn round(rng: &mut Rng) -> Vec<Step> {
         steps.extend(if rng.bool() { maintenance(rng, target) } else { fault(rng, target) });
     }
     if rng.u8(..3) > 0 {
+        steps.insert(rng.usize(..=steps.len()), recovery(rng));
+    }
+    if rng.u8(..3) > 0 {
         let quality = [Quality::Good, Quality::Good, Quality::Crashing, Quality::Unhealthy][rng.usize(..4)];
         let release = match rng.u8(..6) {
             0 => Step::Rollback,
@@ -65,6 +84,30 @@ pub fn round(rng: &mut Rng) -> Vec<Step> {
         steps.insert(rng.usize(..=steps.len()), release);
     }
     steps
+}
+
+fn recovery(rng: &mut Rng) -> Step {
+    Step::Recover(match rng.u8(..7) {
+        0 => Recovery::ForceNewCluster(manager(rng)),
+        1 => Recovery::RestoreSnapshot(manager(rng)),
+        2 => Recovery::RestoreInPlace(RESTORABLE[rng.usize(..RESTORABLE.len())]),
+        3 => Recovery::SwitchLock,
+        4 => Recovery::Demote(manager(rng)),
+        5 => Recovery::ChangeAddress(target(rng)),
+        _ => return Step::RotateRoot,
+    })
+}
+
+/// Returns rounds with every kind of recovery, which a few random ones would not have.
+pub fn all_recoveries() -> Vec<Vec<Step>> {
+    let database = Target::NodeOf("db");
+    vec![
+        vec![Step::Recover(Recovery::RestoreInPlace("below")), Step::RebootAll],
+        vec![Step::Recover(Recovery::SwitchLock), Step::PowerCut(database), Step::RotateRoot],
+        vec![Step::Recover(Recovery::ForceNewCluster("m2"))],
+        vec![Step::Recover(Recovery::RestoreSnapshot("m3"))],
+        vec![Step::Recover(Recovery::ChangeAddress(database)), Step::Recover(Recovery::Demote("m1"))],
+    ]
 }
 
 fn maintenance(rng: &mut Rng, target: Target) -> Vec<Step> {

@@ -4,10 +4,10 @@
 //! All machines of a lab see one file system. Containers leave their traces in one directory of it, where the checks read
 //! them without asking Hoist.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
+use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
-use super::{MANAGERS, plan::Quality};
-use crate::support::{busybox_tar, lab::TestLab};
+use super::{MANAGERS, NODES, plan::Quality};
+use crate::support::{busybox_tar, disk::TestDisk, lab::TestLab};
 
 pub const PORT: u16 = 8080;
 
@@ -18,11 +18,12 @@ echo $id >>/trace/finished/$1
 ";
 
 const APPEND: &str = "#!/bin/sh
-test -s /run/secrets/password && echo $QUERY_STRING >>/data/rows && printf 'Content-Type: text/plain\\r\\n\\r\\nstored'
+test -s /run/secrets/password && echo $QUERY_STRING >>/data/rows && sync /data/rows &&
+    printf 'Content-Type: text/plain\\r\\n\\r\\nstored'
 ";
 
 /// Only the very first start may find the volume empty.
-const DATABASE: &str = "test -e /trace/beats/db || echo 0 >/data/rows
+const DATABASE: &str = "test -e /trace/beats/db || { echo 0 >/data/rows; sync /data/rows; }
 sh /trace/check-volume 'the database'
 sh /trace/beat db &
 exec httpd -f -h /trace/www
@@ -58,6 +59,15 @@ pub fn start_lab() -> TestLab {
     lab.on(MANAGERS[0], &["import", "root.tar", "busybox"]).ok();
     lab.on(MANAGERS[0], &["save", "-o", "busybox.tar", "busybox"]).ok();
     lab
+}
+
+/// Moves each machine's data root to a disk of its own. Managers and workers have both file systems among them.
+pub fn give_disks(lab: &TestLab) -> BTreeMap<&'static str, TestDisk> {
+    lab.lab(&[&["stop"], &NODES[..]].concat()).ok();
+    let file_systems = NODES.into_iter().zip(["ext4", "xfs"].into_iter().cycle());
+    let disks = file_systems.map(|(node, kind)| (node, TestDisk::with_cache(&lab.data_root(node), kind))).collect();
+    lab.lab(&[&["start"], &NODES[..]].concat()).ok();
+    disks
 }
 
 /// Writes the files of a release. Each has an image, a secret and a mounted file of its own.

@@ -1,5 +1,7 @@
 //! Carries out the steps, and repairs what they broke.
 
+mod recovery;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     thread,
@@ -14,7 +16,7 @@ use super::{
 };
 use crate::{
     data::kinds::{Release, SESSION, create_session},
-    support::{CommandOutput, HOIST, lab::TestLab, run, wait_until},
+    support::{CommandOutput, HOIST, disk::TestDisk, lab::TestLab, run, wait_until},
 };
 
 /// After how many seconds the operator interrupts a command, while something is broken and otherwise.
@@ -24,6 +26,8 @@ const TIMEOUT: &str = "90";
 pub struct Operator<'a> {
     lab: &'a TestLab,
     client: &'a Client,
+    disks: BTreeMap<&'static str, TestDisk>,
+    unlock_keys: Vec<String>,
     last_release: u32,
     good_releases: Vec<u32>,
     release_of_kinds: Release,
@@ -56,12 +60,15 @@ impl<'a> Operator<'a> {
         let mut operator = Self {
             lab,
             client,
+            disks: project::give_disks(lab),
+            unlock_keys: Vec::new(),
             last_release: 1,
             good_releases: vec![1],
             release_of_kinds: Release::default(),
             submissions: 0,
             round: Round::default(),
         };
+        operator.reconnect();
         operator.up(MANAGERS[0], 1, Quality::Good).ok();
         all_kinds::save_images(lab);
         operator.update_all_kinds(false, MANAGERS[0]).ok();
@@ -100,6 +107,11 @@ impl<'a> Operator<'a> {
             Step::UpdateAllKinds { starts_first, on } => (self.update_all_kinds(starts_first, on), false),
             Step::StopSession => (self.manage(&["session", "stop", SESSION]), false),
             Step::Rejoin(node) => (self.rejoin(node), false),
+            Step::RotateRoot => (self.manage(&["swarm", "ca", "--rotate", "--detach"]), false),
+            Step::Recover(recovery) => {
+                self.recover(recovery);
+                return None;
+            }
             Step::WaitSeconds(seconds) => {
                 thread::sleep(Duration::from_secs(seconds));
                 return None;
@@ -134,9 +146,15 @@ impl<'a> Operator<'a> {
     }
 
     fn switch_off(&mut self, how: &str, node: &'static str) {
-        if self.round.off.insert(node) {
+        if !self.round.off.insert(node) {
+            return;
+        }
+
+        if how == "kill" {
+            self.lab.cut_power(node, &self.disks[node]);
+            self.round.interrupted.insert(node);
+        } else {
             self.lab.lab(&[how, node]).ok();
-            self.round.interrupted.extend((how == "kill").then_some(node));
         }
     }
 
@@ -174,7 +192,7 @@ impl<'a> Operator<'a> {
         for node in std::mem::take(&mut self.round.off) {
             self.lab.lab(&["start", node]).ok();
         }
-        self.wait_for(|| checks::all_nodes_ready(self.lab));
+        self.wait_for(|| self.reinstate_managers());
     }
 
     fn begin_round(&mut self) {

@@ -1,0 +1,130 @@
+//! What a backup covers, and that all of it shows one moment.
+
+use super::{host_with_project, shell};
+use crate::support::{
+    TestHost,
+    lab::TestLab,
+    shop::{DATABASE_YAML, ShopLab},
+    wait_until,
+};
+
+const ALL_KINDS_YAML: &str = "
+name: shop
+x-hoist-backup: {to: offsite, exclude: [/cache]}
+services:
+  db: {image: busybox, init: true, command: sleep 1000, volumes: ['data:/named', './data:/relative', /anonymous, /cache]}
+  scratch: {image: busybox, init: true, command: sleep 1000, volumes: [/tmp], x-hoist-backup: false}
+volumes: {data: {}}
+";
+const NOTES: &str = "/named/note /relative/note /anonymous/note";
+
+fn write_notes(host: &TestHost, text: &str) {
+    shell(host, &format!("echo {text} | hoist compose exec -T db tee {NOTES} /cache/note")).ok();
+}
+
+fn notes(host: &TestHost) -> String {
+    shell(host, &format!("hoist up -d --wait >&2; hoist compose exec -T db cat {NOTES}")).ok()
+}
+
+#[test]
+fn a_policy_of_a_project_covers_directories_and_anonymous_volumes() {
+    let host = host_with_project(ALL_KINDS_YAML);
+    write_notes(&host, "good");
+    let listed = shell(&host, "hoist backup run shop >&2; hoist backup ls --format '{{.Volume}}' | sort").ok();
+    assert_eq!(listed, "shop_data\nshop_db:/anonymous\nshop_db:/relative\n");
+
+    write_notes(&host, "bad");
+    assert!(shell(&host, "hoist backup restore shop_db").fails(1).contains("in use"));
+    shell(&host, "hoist compose stop; hoist backup restore shop_data --only").ok();
+    assert_eq!(notes(&host), "good\nbad\nbad\n");
+
+    shell(&host, "hoist compose stop; hoist backup restore shop_data").ok();
+    assert_eq!(notes(&host), "good\ngood\ngood\n");
+    assert_eq!(shell(&host, "cat data-replaced-*/note").ok(), "bad\n");
+
+    shell(&host, "hoist down -v; rm -r data; hoist backup restore shop").ok();
+    assert_eq!(notes(&host), "good\ngood\ngood\n");
+}
+
+#[test]
+fn a_spare_machine_restores_into_its_own_directory() {
+    let production = host_with_project(ALL_KINDS_YAML);
+    write_notes(&production, "older");
+    shell(&production, "hoist backup run shop").ok();
+    write_notes(&production, "newer");
+
+    let spare = TestHost::new();
+    spare.busybox();
+    spare.write("compose.yaml", ALL_KINDS_YAML);
+    let there = production.path().display();
+    shell(&spare, &format!("hoist backup target add offsite {there}/offsite --key-stdin <{there}/key")).ok();
+    shell(&spare, "hoist backup restore shop").fails(1);
+
+    shell(&spare, "hoist compose create; hoist backup restore shop").ok();
+    assert_eq!(notes(&spare), "older\n".repeat(3));
+    assert_eq!(notes(&production), "newer\n".repeat(3));
+}
+
+/// The replicas take turns, so at any moment their counts differ by at most one.
+const TURNS: &str = "while :; do
+    until rm /turn/$NODE 2>/dev/null; do sleep 0.01; done
+    echo >>/data/count
+    [ $NODE = m1 ] && touch /turn/w1 || touch /turn/m1
+done";
+
+#[test]
+fn the_replicas_on_all_nodes_are_copied_at_one_moment() {
+    let shop = ShopLab::new(1, 1);
+    let turn = shop.traces().display();
+    std::fs::write(shop.traces().join("script"), TURNS).unwrap();
+    shop.shell("m1", &format!("touch {turn}/m1; hoist backup target add offsite $PWD/offsite")).ok();
+    shop.up(&format!(
+        "services:
+  db:
+    image: busybox
+    init: true
+    command: sh /turn/script
+    environment: {{NODE: '{{{{.Node.Hostname}}}}'}}
+    volumes: ['data:/data', '{turn}:/turn']
+    deploy: {{mode: global}}
+    x-hoist-backup: {{to: offsite}}
+volumes: {{data: {{}}}}"
+    ))
+    .ok();
+
+    let count = |node: &str| {
+        let file = shop.path().join(format!("d/lab/lab/{node}/volumes/shop_data/_data/count"));
+        file.metadata().map_or(0, |file| file.len())
+    };
+    assert!(wait_until(|| count("w1") > 20));
+    shop.shell("m1", "hoist backup run shop_db; hoist compose stop").ok();
+    let latest = count("w1");
+
+    shop.m1("backup restore shop_db").ok();
+    assert!((20..latest).contains(&count("w1")) && count("m1") - count("w1") <= 1, "{:?}", ["m1", "w1"].map(count));
+}
+
+#[test]
+fn holes_and_links_survive_a_restore() {
+    let host = super::host_with_notes("{to: offsite}");
+    let fill = "cd /data; truncate -s 100M sparse; echo end >>sparse; ln sparse hard; ln -s /nowhere soft";
+    shell(&host, &format!("hoist compose exec -T db sh -c '{fill}'")).ok();
+    shell(&host, "hoist backup run shop_data; hoist backup restore shop_data --as copy").ok();
+
+    let describe = "stat -c \"%s %h\" sparse; tail -c 4 hard; readlink soft; test $(du -sk | cut -f1) -lt 10000";
+    let described = shell(&host, &format!("hoist run --rm -v copy:/data -w /data busybox sh -c '{describe}'")).ok();
+    assert_eq!(described, "104857604 2\nend\n/nowhere\n");
+}
+
+#[test]
+fn a_cluster_that_is_held_at_the_former_protocol_backs_up_and_restores() {
+    let config = serde_json::json!({"cluster-protocol": 13});
+    let shop = ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "1"]));
+    shop.up(DATABASE_YAML).ok();
+    let rows = shop.rows();
+
+    shop.shell("m1", "hoist backup target add offsite $PWD/offsite; hoist backup run shop_data").ok();
+    shop.shell("m1", "echo bad | hoist compose exec -T db tee /data/rows; hoist compose stop").ok();
+    shop.shell("m1", "hoist backup restore shop_data; hoist compose start").ok();
+    assert_eq!(shop.rows(), rows);
+}

@@ -1,0 +1,79 @@
+//! Backups and restores that hang, are cancelled, or lose their daemon.
+
+use super::{host_with_notes, host_with_project, restored_note, shell, write_note};
+use crate::support::{TestHost, wait_until};
+
+const HANGING_YAML: &str = "
+name: shop
+x-common: &common {image: busybox, init: true, command: sleep 1000}
+services:
+  db: {<<: *common, volumes: ['data:/data']}
+  stuck: {<<: *common, volumes: [/data], x-hoist-backup: {to: offsite, dump: {command: sleep 777}}}
+  limited: {<<: *common, volumes: [/data], x-hoist-backup: {to: offsite, dump: {command: sleep 777}, stall_timeout: 8s}}
+volumes: {data: {}}
+";
+
+#[track_caller]
+fn wait_for_output(host: &TestHost, script: &str, expected: &str) {
+    assert!(wait_until(|| shell(host, script).stdout == expected));
+}
+
+/// Makes a command of restic wait for as long as the file `hang` exists.
+fn make_restic_hang(host: &TestHost, command: &str) {
+    let real = shell(host, "touch hang; command -v restic").ok();
+    let path = host.path().display();
+    let wait = format!("touch {path}/hangs; while test -e {path}/hang; do sleep 0.1; done");
+    host.replace_program(
+        "restic",
+        &format!("case \" $* \" in *' {command} '*) {wait}; esac; exec {} \"$@\"", real.trim()),
+    );
+}
+
+#[test]
+fn a_backup_that_hangs_holds_up_nothing_else_and_can_be_cancelled() {
+    let host = host_with_project(HANGING_YAML);
+    let dumps = "hoist compose top | grep -q 'sleep 777' && echo some || echo none";
+    shell(&host, "{ hoist backup run shop_stuck || echo $? >code; } >/dev/null 2>&1 &").ok();
+    wait_for_output(&host, dumps, "some\n");
+
+    write_note(&host, "first");
+    shell(&host, "hoist backup run shop_data").ok();
+    assert_eq!(restored_note(&host), "first\n");
+    assert!(shell(&host, "hoist backup run shop_limited").fails(1).contains("no progress"));
+
+    shell(&host, "hoist backup cancel $(hoist backup ps -q)").ok();
+    wait_for_output(&host, "cat code; hoist backup ps -q", "1\n");
+    wait_for_output(&host, dumps, "none\n");
+}
+
+#[test]
+fn an_interrupted_restore_replaces_nothing() {
+    let host = host_with_notes("{to: offsite}");
+    shell(&host, "hoist backup run shop_data").ok();
+    write_note(&host, "second");
+    make_restic_hang(&host, "restore");
+
+    let client = shell(&host, "hoist compose stop >&2; hoist backup restore shop_data >/dev/null 2>&1 & echo $!").ok();
+    wait_for_output(&host, "ls hangs", "hangs\n");
+    shell(&host, &format!("kill {client}")).ok();
+    wait_for_output(&host, "hoist backup ps -q", "");
+
+    assert_eq!(
+        shell(&host, "rm hang; hoist up -d --wait >&2; hoist compose exec -T db cat /data/note").ok(),
+        "second\n"
+    );
+}
+
+#[test]
+fn a_backup_is_finished_after_its_daemon_has_died() {
+    let mut host = host_with_notes("{to: offsite}");
+    make_restic_hang(&host, "backup");
+    shell(&host, "hoist backup run shop_data >/dev/null 2>&1 &").ok();
+    wait_for_output(&host, "ls hangs", "hangs\n");
+
+    host.kill_daemon();
+    host.start_daemon();
+    shell(&host, "rm hang").ok();
+    wait_for_output(&host, "hoist backup ps -q", "");
+    assert_eq!(restored_note(&host), "first\n");
+}
