@@ -1,11 +1,17 @@
 //! Saves the node's assignments and their secrets to files, from which the next agent continues.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use hoist_proto::id::{ConfigId, SecretId};
 use hoist_proto::spec::{Config, Secret, Task};
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{records::SavedAssignments, worker::Worker};
 
@@ -28,7 +34,31 @@ pub(crate) struct SavedSecrets {
     pub(crate) configs: BTreeMap<ConfigId, Config>,
 }
 
+/// The write that will have all that is assigned now.
+#[derive(Default)]
+pub(crate) struct NextSave {
+    ended: Mutex<CancellationToken>,
+    is_awaited: Notify,
+}
+
+impl NextSave {
+    /// Returns a token that is cancelled when it has ended, also in failure: a full disk must not stop all tasks.
+    pub(crate) fn ended(&self) -> CancellationToken {
+        self.ended.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn begin(&self) -> DropGuard {
+        std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner)).drop_guard()
+    }
+}
+
 impl Worker {
+    /// Has the assignments written without the usual delay.
+    pub(crate) fn save_now(&self) {
+        self.inner.next_save.is_awaited.notify_one();
+        self.note_change();
+    }
+
     /// Reads the saved assignments. An unreadable file counts as empty, because the dispatcher sends everything again.
     pub(crate) async fn read_file(&self) -> SavedAssignments {
         let bytes = match self.inner.machine.load().await {
@@ -111,6 +141,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 () = self.inner.cancel.cancelled() => break,
+                () = self.inner.next_save.is_awaited.notified() => {}
                 () = tokio::time::sleep(settle) => {}
             }
             let began = tokio::time::Instant::now();
@@ -130,6 +161,7 @@ impl Worker {
 
     /// Writes the current assignments; returns whether this succeeded.
     async fn write_file(&self) -> bool {
+        let _ended = self.inner.next_save.begin();
         let has_secrets = self.write_secrets().await;
         let bytes = {
             let mut known = self.inner.records.lock_state();

@@ -31,6 +31,7 @@ use crate::{
     progress::ProgressPublisher,
     records::{NodeRecords, NodeRecordsState},
     report::StatusReporter,
+    saved::NextSave,
     task,
     withdrawal::WithdrawalClient,
 };
@@ -60,6 +61,7 @@ pub(crate) struct WorkerInner {
     clearing: Mutex<BTreeSet<String>>,
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
+    pub(crate) next_save: NextSave,
     /// Whether a manager has sent this node's assignments since the agent started. Not a `watch` channel, which wakes
     /// its receivers in a random order: the simulation must be repeatable.
     confirmed: CancellationToken,
@@ -113,6 +115,7 @@ impl Worker {
             tasks: Mutex::default(),
             clearing: Mutex::default(),
             changed: Notify::new(),
+            next_save: NextSave::default(),
             confirmed: CancellationToken::new(),
             started: Instant::now(),
             loops: TaskTracker::new(),

@@ -280,6 +280,14 @@ impl Member {
         self.ask(|done| MembershipCommand::Unlock(key, done)).await
     }
 
+    /// Brings a change of the unlock key to this manager's disk, before it is acknowledged.
+    ///
+    /// # Errors
+    /// Fails if the files of the keys cannot be written.
+    pub fn apply_unlock_key(&self, control: &ControlApi) -> Result<(), MemberError> {
+        self.inner.lock.align(control).map(drop)
+    }
+
     async fn ask<R>(
         &self,
         wish: impl FnOnce(oneshot::Sender<Result<R, MemberError>>) -> MembershipCommand,

@@ -19,19 +19,20 @@ use super::MemberError;
 
 const NODE_KEY_FILE: &str = "node.key";
 const LOG_KEY_FILE: &str = "key";
-/// How often the cluster's record is checked for a new unlock key.
-const UNLOCK_KEY_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The unlock key, if this daemon knows it.
 #[derive(Debug)]
 pub struct Autolock {
     dir: PathBuf,
     key: Mutex<Option<UnlockKey>>,
+    /// Held from reading the cluster's record until the files agree with it.
+    aligning: Mutex<()>,
 }
 
 impl Autolock {
     pub fn new(dir: PathBuf) -> Self {
-        Self { dir, key: Mutex::default() }
+        Self { dir, key: Mutex::default(), aligning: Mutex::default() }
     }
 
     fn held(&self) -> MutexGuard<'_, Option<UnlockKey>> {
@@ -118,22 +119,36 @@ impl Autolock {
         Ok(())
     }
 
-    /// Keeps both files locked or unlocked as the cluster's record requires; runs until cancelled.
+    /// Locks or unlocks both files as the cluster's record requires, and returns its key.
+    pub fn align(&self, control: &ControlApi) -> Result<Option<[u8; 32]>, MemberError> {
+        let _alone = self.aligning.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(pki) = control.cluster()?.pki else { return Ok(None) };
+
+        self.change(pki.unlock_key.map(UnlockKey))?;
+        Ok(pki.unlock_key)
+    }
+
+    /// Aligns the files whenever the record changes; runs until cancelled.
     #[hoist_toolbox::boxed]
     pub async fn follow(&self, control: ControlApi, cancel: CancellationToken) {
-        let mut last = None;
-        loop {
-            let wanted = control.cluster().ok().and_then(|cluster| cluster.pki.map(|pki| pki.unlock_key));
-            if let Some(wanted) = wanted.filter(|wanted| last.as_ref() != Some(wanted)) {
-                match self.change(wanted.map(UnlockKey)) {
-                    Ok(()) => last = Some(wanted),
-                    Err(error) => tracing::error!(%error, "cannot lock the manager's keys"),
+        let mut aligned_with = None;
+        let following = async {
+            loop {
+                let changed = control.store().wait_for(|tables| {
+                    let wanted = tables.cluster()?.pki.as_ref()?.unlock_key;
+                    (aligned_with != Some(wanted)).then_some(())
+                });
+                changed.await;
+
+                match self.align(&control) {
+                    Ok(key) => aligned_with = Some(key),
+                    Err(error) => {
+                        tracing::error!(%error, "cannot lock the manager's keys");
+                        tokio::time::sleep(RETRY_DELAY).await;
+                    }
                 }
             }
-            tokio::select! {
-                () = cancel.cancelled() => return,
-                () = tokio::time::sleep(UNLOCK_KEY_POLL_INTERVAL) => {}
-            }
-        }
+        };
+        cancel.run_until_cancelled(following).await;
     }
 }

@@ -272,7 +272,14 @@ impl Engine {
     /// `NotModified` if the container is already running; `Start` with the exit code 125, 126 or 127.
     #[hoist_toolbox::boxed]
     pub async fn start(&self, name: &str) -> Result<()> {
-        self.inner.metrics.time(ContainerAction::Start, self.inner.start(name)).await
+        let inner = self.inner.clone();
+        let name = name.to_owned();
+
+        // A caller may go away, as the agent does when its node changes its role. Half a start would leave a process
+        // that the engine does not know, beside which the next start would put a second one.
+        let starting =
+            tokio::spawn(async move { inner.metrics.time(ContainerAction::Start, inner.start(&name)).await });
+        starting.await.map_err(|error| crate::EngineError::Internal(format!("cannot start the container: {error}")))?
     }
 
     /// Saves the processes of a running container to a directory, and ends them unless the options keep them running.

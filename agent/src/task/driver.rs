@@ -32,6 +32,8 @@ pub(crate) struct TaskDriver {
     pub(super) desired: watch::Receiver<Task>,
     pub(super) status: TaskStatus,
     pub(super) container: Option<TaskContainer>,
+    /// Cancelled once the node's disk has the task.
+    saved: CancellationToken,
     retry: Duration,
     /// Whether the manager's signal has been sent.
     signalled: bool,
@@ -57,6 +59,7 @@ impl TaskDriver {
     pub(crate) fn new(worker: Worker, desired: watch::Receiver<Task>, left_alone: Arc<AtomicBool>) -> Self {
         let status = desired.borrow().status.clone();
         Self {
+            saved: worker.inner.next_save.ended(),
             worker,
             desired,
             status,
@@ -192,6 +195,13 @@ impl TaskDriver {
                 NextStep::Again
             }
             TaskState::Ready if task.desired < TaskState::Running => NextStep::Wait,
+            // After a power cut, the restart policy would start a container that the agent does not know, and so would
+            // never stop when its task has moved.
+            TaskState::Ready if !self.saved.is_cancelled() && self.worker.inner.records.data_path().is_some() => {
+                self.worker.save_now();
+                self.saved.cancelled().await;
+                NextStep::Again
+            }
             TaskState::Ready if self.waits_for_predecessor(task) => NextStep::Pause(PREDECESSOR_POLL_INTERVAL),
             TaskState::Ready => match self.wait_for_other_writers(task) {
                 Some(next) => next,

@@ -111,6 +111,7 @@ pub async fn init(
                 set_unlock_key(cluster, false)
             })
             .await?;
+        state.member.apply_unlock_key(&state.control()?)?;
     }
     Ok(Json(node.to_string()))
 }
@@ -221,6 +222,8 @@ pub async fn update(
             set_unlock_key(cluster, unlock)
         })
         .await?;
+    state.member.apply_unlock_key(&control)?;
+
     if rotate {
         control.rotate_root(own.map(|ca| (ca.signing_ca_cert.clone(), ca.signing_ca_key.clone()))).await?;
     }

@@ -12,7 +12,7 @@ const ALL_KINDS_YAML: &str = "
 name: shop
 x-hoist-backup: {to: offsite, exclude: [/cache]}
 services:
-  db: {image: busybox, init: true, command: sleep 1000, volumes: ['data:/named', './data:/relative', /anonymous, /cache]}
+  db: {image: busybox, init: true, command: sleep 1000, volumes: ['data:/named', './files:/relative', /anonymous, /cache]}
   scratch: {image: busybox, init: true, command: sleep 1000, volumes: [/tmp], x-hoist-backup: false}
 volumes: {data: {}}
 ";
@@ -40,9 +40,9 @@ fn a_policy_of_a_project_covers_directories_and_anonymous_volumes() {
 
     shell(&host, "hoist compose stop; hoist backup restore shop_data").ok();
     assert_eq!(notes(&host), "good\ngood\ngood\n");
-    assert_eq!(shell(&host, "cat data-replaced-*/note").ok(), "bad\n");
+    assert_eq!(shell(&host, "cat files-replaced-*/note").ok(), "bad\n");
 
-    shell(&host, "hoist down -v; rm -r data; hoist backup restore shop").ok();
+    shell(&host, "hoist down -v; rm -r files; hoist backup restore shop").ok();
     assert_eq!(notes(&host), "good\ngood\ngood\n");
 }
 

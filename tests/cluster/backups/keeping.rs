@@ -43,7 +43,8 @@ fn only_a_good_backup_removes_others_and_only_old_ones_of_its_own_cluster() {
 #[test]
 fn a_backup_of_an_earlier_release_is_restored_and_never_removed() {
     let host = host_with_notes("{to: offsite, keep: {last: 1}}");
-    let store = "restic -r offsite -p key backup --time '2020-01-02 03:00:00' --tag volume=shop_data _data";
+    let store =
+        "restic -r offsite -p key backup --host hoist --time '2020-01-02 03:00:00' --tag volume=shop_data _data";
     shell(&host, &format!("mkdir _data; echo early >_data/note; {store}")).ok();
     assert_eq!(restored_note(&host), "early\n");
 

@@ -16,6 +16,7 @@ secrets: {word: {file: word}}
 ";
 
 fn write_built_project(shop: &ShopLab) {
+    shop.write(".dockerignore", "*");
     shop.write("word", "secret");
     shop.write("Dockerfile", "FROM busybox\nRUN echo built >/built && mkdir /data && echo seed >/data/seed\n");
     shop.write("compose.yaml", BUILT_YAML);
@@ -68,7 +69,7 @@ fn a_power_cut_loses_nothing_on_xfs() {
 }
 
 /// Lists a data root's files, except for the content of images, containers and volumes.
-const LIST_FILES: &str = "find . \\( -name _data -o -name layers -o -name snapshots -o -name blobs -o -name bin \\) -prune \
+const LIST_FILES: &str = "find . \\( -name _data -o -name layers -o -name snapshots -o -name blobs -o -name tree \\) -prune \
     -o -type f -size +0 ! -name '*.log' ! -name hosts ! -name hostname ! -name resolv.conf -printf '%P\\n'";
 
 #[test]

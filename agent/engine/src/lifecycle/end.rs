@@ -193,7 +193,7 @@ impl EngineInner {
 /// Returns how long the restart policy leaves a container to the agent.
 ///
 /// After a reboot, the agent first asks the managers whether a task still belongs on this machine, restores its secrets,
-/// and then starts it. The policy takes over if no agent runs, as on a locked manager.
+/// and then starts it. The policy takes over if the agent does not.
 fn wait_for_agent(handle: &ContainerHandle) -> Duration {
     let is_task = handle.record().belongs_to_task();
     if is_task && handle.cell().state.interrupted { AGENT_TIMEOUT } else { Duration::ZERO }
