@@ -61,7 +61,9 @@ impl DashboardUsers {
     /// Loads the stored users.
     pub fn open(data_root: &Path) -> Self {
         let path = data_root.join(USERS_FILE);
-        let read = fs_err::read(&path).ok().and_then(|text| json::from_slice::<UsersFile>(&text).ok());
+        let report = |_: &_| hoist_toolbox::damage::report(&path, "restore it, or add the dashboard's users again");
+        let read =
+            fs_err::read(&path).ok().and_then(|text| json::from_slice::<UsersFile>(&text).inspect_err(report).ok());
         let file = read.filter(|file| file.version == USERS_FILE_VERSION).unwrap_or_default();
         Self { path, file: Mutex::new(file), turn: Semaphore::new(1) }
     }

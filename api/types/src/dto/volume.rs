@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hoist_proto::spec::{BackupList, BackupSummary};
 use serde::{Deserialize, Serialize};
 
 /// `Volume`.
@@ -97,4 +98,13 @@ pub enum VolumeCopyEvent {
     Verifying { done: u64, total: u64 },
     Done,
     Error { message: String },
+}
+
+/// The response of `GET /hoist/v1/backups`.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+pub enum BackupListResponse {
+    /// Without `warnings`, or from a daemon before 0.7.
+    Plain(Vec<BackupSummary>),
+    WithWarnings(BackupList),
 }

@@ -8,12 +8,12 @@ use hoist_cli_base::{
     failure::Failure,
     format::{ListLayout, ListRow, time},
 };
+use hoist_docker::dto::volume::BackupListResponse;
 use hoist_proto::{
     clock::Timestamp,
     spec::{BackupJobSummary, BackupList, BackupSummary, DrillPolicy, RestoreOptions, VolumeProgress},
     unit::format_bytes,
 };
-use serde::Deserialize;
 
 use super::{backup_target, transfer::follow};
 
@@ -46,14 +46,6 @@ const JOB_LIST: ListLayout<'_> = ListLayout {
     quiet: "{{.ID}}",
     may_drop: &[],
 };
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum ListResponse {
-    /// From a daemon before 0.7.
-    Plain(Vec<BackupSummary>),
-    WithWarnings(BackupList),
-}
 
 fn backups_path(name: &str) -> String {
     format!("/hoist/v1/backups/{}", path_segment(name))
@@ -90,8 +82,8 @@ pub async fn run(cx: &Context, command: BackupCommand) -> CommandResult {
 async fn ls(cx: &Context, args: BackupLsArgs) -> CommandResult {
     let request = cx.client.get("/hoist/v1/backups").query_opt("volume", args.volume).query_opt("target", args.from);
     let listed = match request.flag("warnings", true).read().await? {
-        ListResponse::Plain(backups) => BackupList { backups, warnings: Vec::new() },
-        ListResponse::WithWarnings(listed) => listed,
+        BackupListResponse::Plain(backups) => BackupList { backups, warnings: Vec::new() },
+        BackupListResponse::WithWarnings(listed) => listed,
     };
 
     let row = |backup: BackupSummary| {
