@@ -16,6 +16,7 @@ mod config;
 mod dispatchers;
 mod engine;
 mod identity;
+mod leaving;
 mod machine;
 mod overlay;
 mod progress;

@@ -47,6 +47,8 @@ pub(crate) struct SavedAssignments {
     /// The cluster that assigned these tasks.
     pub(crate) cluster: Option<String>,
     pub(crate) tasks: BTreeMap<TaskId, Task>,
+    /// Tasks that are no longer assigned, but whose containers may still run.
+    pub(crate) leaving: BTreeMap<TaskId, Task>,
     pub(crate) networks: BTreeMap<NetworkId, ClusterNetwork>,
     pub(crate) volumes: BTreeMap<VolumeId, ClusterVolume>,
     pub(crate) overlays: OverlayMembership,

@@ -136,7 +136,7 @@ async fn run_session(
     tokio::select! {
         biased;
         ended = alive => ended,
-        ended = heartbeats(client.clone(), &session, worker, dispatchers) => ended,
+        ended = heartbeats(client.clone(), &session, worker, dispatchers, &assigned) => ended,
         ended = assignments(client.clone(), &session, worker, &assigned) => ended,
         ended = worker.reports().send(client.clone(), &session) => ended,
         ended = worker.inner.claims.send(client.clone(), &session, &**machine, &assigned) => ended,
@@ -195,6 +195,7 @@ async fn heartbeats(
     session: &str,
     worker: &Worker,
     dispatchers: &dyn Dispatchers,
+    assigned: &CancellationToken,
 ) -> Status {
     let has_others = dispatchers.has_others();
     let mut patience = SESSION_OPEN_TIMEOUT;
@@ -203,6 +204,7 @@ async fn heartbeats(
             session_id: session.to_owned(),
             uses: worker.inner.machine.device_uses().await,
             disk_age: dispatchers.disk_age(),
+            may_run_unknown_tasks: !assigned.is_cancelled() || worker.has_leaving_tasks(),
         };
         match tokio::time::timeout(patience, client.heartbeat(request)).await {
             Ok(Ok(answer)) => {

@@ -66,7 +66,7 @@ pub(crate) struct WorkerInner {
     /// its receivers in a random order: the simulation must be repeatable.
     confirmed: CancellationToken,
     started: Instant,
-    loops: TaskTracker,
+    pub(crate) loops: TaskTracker,
 }
 
 /// The loops of the assigned tasks.
@@ -129,6 +129,7 @@ impl Worker {
             // volumes.
             let mut known = worker.inner.records.lock_state();
             known.assigned = assigned;
+            worker.stop_leaving(&mut known.assigned);
             (known.secrets, known.configs) = (saved.secrets, saved.configs);
             for (id, task) in &known.assigned.tasks {
                 let running = worker.spawn(task.clone());
@@ -372,6 +373,7 @@ impl Worker {
     fn forget(&self, tasks: &mut TaskLoops, known: &mut NodeRecordsState, id: &TaskId) {
         if let Some(task) = known.assigned.tasks.remove(id) {
             tasks.by_name.remove(&by_name(&task));
+            self.note_leaving(&mut known.assigned, task);
         }
         if let Some(running) = tasks.running.remove(id) {
             running.forget.cancel();

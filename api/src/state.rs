@@ -97,6 +97,9 @@ impl ApiState {
     /// Fails on a worker; the message says where to run the command instead.
     pub fn control(&self) -> Result<ControlApi, ApiError> {
         self.member.control().ok_or_else(|| {
+            if self.member.membership_info().state == "locked" {
+                return ApiError::unavailable("This manager is locked. Unlock it with \"hoist swarm unlock\".");
+            }
             ApiError::unavailable("This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.")
         })
     }

@@ -113,11 +113,15 @@ impl ClusterBackup {
     }
 }
 
-/// Nobody knows which of the jobs that waited have run since the snapshot, and none must run twice.
+/// Nobody knows what the nodes have started since the snapshot, and neither a job nor a single writer must run twice.
 fn hold_what_may_have_run(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let waiting = tx.jobs().iter().filter(|job| job.status.state == JobState::Pending && job.spec.replica.is_none());
     for id in waiting.map(|job| job.id.clone()).collect::<Vec<_>>() {
         tx.modify::<Job>(&id, |job| job.status.held = true)?;
+    }
+
+    for id in tx.nodes().iter().map(|node| node.id.clone()).collect::<Vec<_>>() {
+        tx.modify::<Node>(&id, |node| node.status.may_run_unknown_tasks = true)?;
     }
 
     let begun: Vec<_> = tx.open_backup_jobs().map(|job| job.id.clone()).collect();

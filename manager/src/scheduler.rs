@@ -6,7 +6,7 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, TaskId},
     label,
-    spec::{Automation, BackupJob, ClusterClaim, ClusterVolume, Node, Service, Task, TaskState},
+    spec::{Automation, BackupJob, ClusterClaim, ClusterVolume, Node, NodeState, Service, Task, TaskState},
 };
 use hoist_scheduler::{NoSuitableNode, SchedulerSnapshot, TaskPlacement};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
@@ -16,7 +16,10 @@ use crate::{
     claims,
     placement::{AffinityResolver, NodeAffinity, checkpoints, data, volumes},
     sweep::SweepTimer,
-    tasks::{PredecessorState, awaits_queue, dismiss_predecessor, is_lost, predecessor, unreachable_hint},
+    tasks::{
+        PredecessorState, awaits_queue, dismiss_predecessor, is_lost, node_with_unknown_twin, predecessor,
+        unreachable_hint,
+    },
 };
 
 /// The maximum number of tasks in one transaction: more might not fit into one log entry.
@@ -257,7 +260,13 @@ fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<NodeAffinity> {
         return Some(NodeAffinity::Waits("waiting for the queue to restart the whole job".into()));
     }
     match predecessor(tables, task) {
-        PredecessorState::NoObstacle => None,
+        PredecessorState::NoObstacle => node_with_unknown_twin(tables, task).map(|node| match node.status.state {
+            NodeState::Down => NodeAffinity::Nowhere(format!(
+                "must not run twice, and may have been started after the snapshot on {}",
+                unreachable_hint(tables, &node.id)
+            )),
+            _ => NodeAffinity::Waits("waiting until all nodes have gone back to the snapshot".into()),
+        }),
         PredecessorState::Returned => Some(NodeAffinity::Waits("is not needed: its predecessor's node is back".into())),
         PredecessorState::Exclusive(other) => Some(match other.node.as_ref().filter(|_| is_lost(tables, other)) {
             Some(node) => NodeAffinity::Nowhere(format!(

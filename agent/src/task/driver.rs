@@ -111,6 +111,9 @@ impl TaskDriver {
             }
         }
         Box::pin(self.clear_away()).await;
+        if self.status.state.is_final() {
+            self.worker.note_left(&id);
+        }
     }
 
     /// Removes the container of a task that the manager no longer knows, because it must not keep running. A session's

@@ -35,8 +35,7 @@ pub(crate) fn begin_generation(tx: &mut Tx<'_>, node: &NodeId, generation: u64) 
     }
 
     // The former managers may have replaced these since.
-    let is_expected =
-        |task: &&Arc<Task>| task.desired == TaskState::Running && task.node.is_some() && !task.status.state.is_final();
+    let is_expected = |task: &&Arc<Task>| task.desired == TaskState::Running && !task.status.state.is_final();
     for task in tx.tasks().iter().filter(is_expected).cloned().collect::<Vec<_>>() {
         tx.modify::<Task>(&task.id, |task| task.is_recovered = true)?;
     }

@@ -268,6 +268,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> GrpcResult<HeartbeatResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         self.schedule_mark_ready(&node);
+        if !request.get_ref().may_run_unknown_tasks {
+            status::note_only_known_tasks(&self.inner.store, &node).await;
+        }
         self.disk_ages().insert(node, request.get_ref().disk_age);
         self.inner.uses.record_report(&request.get_ref().uses, tokio::time::Instant::now());
         Ok(Response::new(HeartbeatResponse { period_millis: self.effective_heartbeat_period().as_millis() as u64 }))

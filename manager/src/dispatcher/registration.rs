@@ -116,6 +116,7 @@ fn take_place_of(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), 
         set_down(former, now, REJOINED_MESSAGE);
         former.spec.role = Role::Worker;
         former.description.tls = None;
+        former.status.may_run_unknown_tasks = false;
     })
 }
 

@@ -3,7 +3,7 @@
 use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, TaskId},
-    spec::{Task, TaskState, TaskStatus},
+    spec::{Node, Task, TaskState, TaskStatus},
     wire::TaskStatusUpdate,
 };
 use hoist_store::{Store, StoreError};
@@ -52,6 +52,15 @@ pub(crate) async fn write(store: &Store, node: &NodeId, updates: Vec<(TaskId, Ta
             checkpoints::note_readiness(tx)
         })
         .await
+}
+
+/// Records that a node runs nothing from after a restored snapshot. If that fails, its next heartbeat tries again.
+pub(super) async fn note_only_known_tasks(store: &Store, node: &NodeId) {
+    if store.view(|tables| tables.nodes().get(node).is_some_and(|node| node.status.may_run_unknown_tasks)) {
+        let written =
+            store.update(|tx| tx.modify::<Node>(node, |node| node.status.may_run_unknown_tasks = false)).await;
+        tracing::info!(%node, ?written, "a node has stopped the tasks that the restored snapshot does not have");
+    }
 }
 
 /// Clamps future timestamps to the current time: delays are counted from them, and a node's clock may be hours ahead.

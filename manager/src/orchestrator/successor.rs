@@ -30,6 +30,7 @@ fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &Servi
     let tables = context.tables;
     let mut task = new_task(service, slot.number, slot.node.clone(), (context.new_id)());
     task.replaces = in_the_way(tables, slot).map(|other| other.id.clone());
+    task.is_recovered = slot.tasks.last().is_some_and(|last| last.is_recovered);
 
     // While an update is paused, a slot keeps the release that it has.
     let last = slot.tasks.iter().rfind(|other| other.desired <= TaskState::Running).or(slot.tasks.last());

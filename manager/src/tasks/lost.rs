@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{ExclusiveTasks, Mount, NodeState, ServiceMode, Task, TaskState},
+    spec::{ExclusiveTasks, Mount, Node, NodeState, ServiceMode, Task, TaskState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
@@ -71,6 +71,15 @@ pub(crate) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> PredecessorSta
         }
         _ => PredecessorState::NoObstacle,
     }
+}
+
+/// Returns a node on which a task that must not run twice may have a counterpart from after a restored snapshot.
+pub(crate) fn node_with_unknown_twin<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Node> {
+    if !task.is_recovered || !is_exclusive(tables, task) {
+        return None;
+    }
+    let unconfirmed = tables.nodes().iter().filter(|node| node.status.may_run_unknown_tasks);
+    unconfirmed.max_by_key(|node| node.status.state == NodeState::Down).map(AsRef::as_ref)
 }
 
 /// Orders the lost task to stop whose successor gets a node in this transaction. Were both wanted for a moment, its node could

@@ -31,7 +31,7 @@ pub(crate) use dependency::{
 pub use holders::{SlotContainer, SlotHolders};
 pub(crate) use lost::{
     PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
-    orphan_tasks, predecessor, unreachable_hint,
+    node_with_unknown_twin, orphan_tasks, predecessor, unreachable_hint,
 };
 pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
 pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_add_time, verdict};

@@ -42,6 +42,9 @@ pub enum BackupWork {
     Restore {
         parts: Vec<RestoredPart>,
         salvages: bool,
+        /// Says what was asked for, but cannot be restored in place.
+        #[serde(default)]
+        omission: Option<String>,
     },
     Drill(DrillPolicy),
     /// Reads all data of a target, or one of [`CHECK_SLICES`] parts of it.

@@ -70,7 +70,7 @@ pub struct Task {
     /// What the task writes may yet be undone, so its ports stay closed. Written by managers only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_on_trial: bool,
-    /// Whether this record has come through a recovery, and its node has not yet confirmed that the task still runs.
+    /// Whether its slot has come through a recovery, and no node has confirmed since that the slot's task runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovered: bool,
 }

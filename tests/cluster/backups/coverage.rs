@@ -65,6 +65,43 @@ fn a_spare_machine_restores_into_its_own_directory() {
     assert_eq!(notes(&production), "newer\n".repeat(3));
 }
 
+#[test]
+fn the_restore_of_a_project_leaves_out_its_former_services() {
+    let service =
+        |mount: &str| format!("{{image: busybox, init: true, command: sleep 1000, volumes: ['{mount}:/data']}}");
+    let project = |services: String| format!("name: shop\nx-hoist-backup: {{to: offsite}}\nservices: {{{services}}}");
+    let host = host_with_project(&project(format!("old: {}, dev: {}", service("./files"), service("./src"))));
+    shell(&host, "echo first | tee files/note src/note; hoist backup run shop").ok();
+
+    host.write("compose.yaml", &project(format!("new: {}", service("./files"))));
+    shell(
+        &host,
+        "hoist up -d --remove-orphans; echo second | tee files/note src/note; hoist backup run shop_new:/data",
+    )
+    .ok();
+    shell(&host, "hoist backup drill shop --command 'grep second /data/note'").ok();
+
+    shell(&host, "echo third | tee files/note src/note; hoist compose stop; hoist backup restore shop").ok();
+    assert_eq!(shell(&host, "cat files/note src/note").ok(), "second\nthird\n");
+
+    shell(&host, "hoist backup target add inner $PWD/files/inner").ok();
+    for command in ["run", "restore"] {
+        assert!(
+            shell(&host, &format!("hoist backup {command} shop")).fails(1).contains("contains backup target inner")
+        );
+    }
+}
+
+#[test]
+fn the_restore_of_a_project_fails_after_it_has_left_out_a_dump() {
+    let host = host_with_project(&ALL_KINDS_YAML.replace("false", "{to: offsite, dump: {command: echo rows}}"));
+    write_notes(&host, "good");
+
+    let why = shell(&host, "hoist backup run shop; hoist down -v; hoist backup restore shop").fails(1);
+    assert!(why.contains("shop_scratch:/tmp is a dump"), "{why}");
+    assert_eq!(notes(&host), "good\n".repeat(3));
+}
+
 /// The replicas take turns, so at any moment their counts differ by at most one.
 const TURNS: &str = "while :; do
     until rm /turn/$NODE 2>/dev/null; do sleep 0.01; done

@@ -75,6 +75,32 @@ fn a_job_that_waited_in_a_snapshot_is_held() {
     assert!(shop.m1("job ls").ok().contains("held"));
 }
 
+#[test]
+fn a_single_writer_waits_for_the_nodes_to_which_it_may_have_moved_after_a_snapshot() {
+    let shop = ShopLab::new(1, 2);
+    let former_manager = shop.m1("info -f '{{.Swarm.NodeID}}'").ok();
+    let placed_on = |node: &str| {
+        let deploy =
+            format!("labels: {{hoist.exclusive: 'true'}}, placement: {{constraints: [node.hostname == {node}]}}");
+        format!(
+            "services: {{db: {{image: busybox, init: true, restart: always, command: sleep 1000, deploy: {{{deploy}}}}}}}"
+        )
+    };
+    shop.up(&placed_on("w1")).ok();
+    shop.m1("swarm snapshot save --quiet snapshot >key").ok();
+    shop.up(&placed_on("w2")).ok();
+
+    shop.lab(&["cut", "w2"]).ok();
+    replace_disk(&shop, "m1");
+    shop.shell("m1", &format!("hoist swarm snapshot restore snapshot <key; hoist node rm {former_manager}")).ok();
+    shop.wait_for("m1", "service ps --no-trunc shop_db", "after the snapshot on node w2");
+    assert_eq!(shop.at("w1", "ps -q").ok(), "");
+
+    shop.lab(&["heal"]).ok();
+    shop.wait_for("w1", "ps", "shop-db-1");
+    assert_eq!(shop.at("w2", "ps -q").ok(), "");
+}
+
 /// Gives `clone` a copy of a machine's disk, and leaves it switched off.
 fn clone_disk(shop: &ShopLab, original: &str, clone: &str) {
     shop.lab(&["kill", original, clone]).ok();

@@ -3,7 +3,6 @@
 use hoist_args::backup::{BackupCommand, BackupLsArgs, BackupPsArgs, BackupRestoreArgs};
 use hoist_cli_base::{
     CommandResult, Context, Exit,
-    client::path_segment,
     each::each,
     failure::Failure,
     format::{ListLayout, ListRow, time},
@@ -47,8 +46,13 @@ const JOB_LIST: ListLayout<'_> = ListLayout {
     may_drop: &[],
 };
 
+/// The name of a directory has slashes.
+fn one_segment(name: &str) -> String {
+    hoist_toolbox::percent_encode(name, b"-._~")
+}
+
 fn backups_path(name: &str) -> String {
-    format!("/hoist/v1/backups/{}", path_segment(name))
+    format!("/hoist/v1/backups/{}", one_segment(name))
 }
 
 #[hoist_toolbox::boxed(local)]
@@ -71,7 +75,7 @@ pub async fn run(cx: &Context, command: BackupCommand) -> CommandResult {
         BackupCommand::Ps(args) => ps(cx, args).await,
         BackupCommand::Cancel(args) => {
             each(cx, &args.names, |name| async move {
-                cx.client.post(format!("/hoist/v1/backup-jobs/{}/cancel", path_segment(name))).done().await?;
+                cx.client.post(format!("/hoist/v1/backup-jobs/{}/cancel", one_segment(name))).done().await?;
                 Ok(name.to_owned())
             })
             .await

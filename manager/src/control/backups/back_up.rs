@@ -27,6 +27,7 @@ use super::{
     runner::JobRun,
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older, is_ready},
     subject::list,
+    targets,
 };
 use crate::{control::ControlError, placement::moves};
 
@@ -51,7 +52,10 @@ impl BackupPlan {
             let place = format!("{} is on node {}", covered.part.series(), covered.part.node_name);
             covered.other_writers.retain(|node| is_ready(tables, node) && !is_older(tables, node));
 
-            if !is_ready(tables, &covered.node) {
+            if let Some(target) = targets::inside(tables, &covered.part.source) {
+                let why = format!("{} contains backup target {target}; move that, or use exclude", covered.part.source);
+                plan.left_out.push((covered, why));
+            } else if !is_ready(tables, &covered.node) {
                 plan.left_out.push((covered, format!("{place}, which is down or was removed")));
             } else if !is_older(tables, &covered.node) {
                 plan.parts.push(covered);

@@ -69,7 +69,11 @@ impl CatalogEntry {
     }
 
     fn flaw(&self) -> &'static str {
-        if self.is_complete { "is empty or much smaller than an earlier one" } else { "lacks other data of its moment" }
+        if self.is_complete {
+            "is suspect, since some data of its moment is empty or has shrunk sharply"
+        } else {
+            "lacks other data of its moment"
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::{catalog::CatalogEntry, coverage::existing_service, session::is_older, subject::list};
+use super::{catalog::CatalogEntry, coverage::existing_service, session::is_older, subject::list, targets};
 use crate::{
     claims,
     control::ControlError,
@@ -42,7 +42,7 @@ fn claim_of<'a>(tables: &'a Tables, part: &BackupPart, owner: &PartOwner) -> Opt
 }
 
 /// Returns what the owners of a part have in its place now.
-fn present_data<'a>(tables: &'a Tables, part: &BackupPart) -> Option<&'a WrittenData> {
+pub(super) fn present_data<'a>(tables: &'a Tables, part: &BackupPart) -> Option<&'a WrittenData> {
     part.owners.iter().find_map(|owner| {
         claim_of(tables, part, owner)?
             .claim
@@ -52,7 +52,7 @@ fn present_data<'a>(tables: &'a Tables, part: &BackupPart) -> Option<&'a Written
     })
 }
 
-fn declared_mount<'a>(tables: &'a Tables, owner: &PartOwner) -> Option<&'a Mount> {
+pub(super) fn declared_mount<'a>(tables: &'a Tables, owner: &PartOwner) -> Option<&'a Mount> {
     let mounts = &existing_service(tables, &owner.replica.service_name)?.spec.task.container.mounts;
     mounts.iter().find(|mount| Path::new(&mount.target) == Path::new(&owner.target))
 }
@@ -80,33 +80,6 @@ pub(super) fn present_node<'a>(tables: &'a Tables, part: &BackupPart) -> Option<
     let claimed = || part.owners.iter().find_map(|owner| claim_of(tables, part, owner)).map(|record| &record.node);
     let placed = || owner_tasks(tables, part).into_iter().find(|task| task.slot != 0)?.node.as_ref();
     holder.or_else(claimed).or_else(placed).filter(|node| tables.nodes().get(node).is_some())
-}
-
-/// Drops the snapshots of what their services no longer mount.
-pub(super) fn keep_mounted(tables: &Tables, entries: &mut Vec<CatalogEntry>) {
-    let is_mounted = |part: &BackupPart, owner: &PartOwner| {
-        let Some(service) = existing_service(tables, &owner.replica.service_name) else { return true };
-        let mut mounts = service.spec.task.container.mounts.iter();
-        let source = declared_mount(tables, owner).and_then(|mount| mount.source.as_deref()).unwrap_or_default();
-        match part.kind {
-            DataKind::Volume => source.contains("{{") || mounts.any(|mount| mount.named_volume() == Some(&part.source)),
-            DataKind::AnonymousVolume => source.is_empty(),
-            _ => {
-                source.starts_with('/')
-                    || present_data(tables, part).is_some()
-                    || tables.volumes().named(source).is_some_and(|volume| !volume.spec.driver_options.is_empty())
-            }
-        }
-    };
-
-    // Of two that a replica has had at one path, the later one counts.
-    let mut taken = BTreeSet::new();
-    entries.sort_by_key(|entry| std::cmp::Reverse(entry.set().moment));
-    entries.retain(|entry| {
-        let part = entry.part();
-        let place = |owner: &PartOwner| (owner.clone(), (owner.replica.slot == 0).then(|| part.node_name.clone()));
-        part.owners.iter().filter(|owner| is_mounted(part, owner) && taken.insert(place(owner))).count() > 0
-    });
 }
 
 pub(super) struct RestorePlanner<'a> {
@@ -275,6 +248,8 @@ impl RestorePlanner<'_> {
             "it is being moved".to_owned()
         } else if moves::is_held(tables, source) && moves::move_of(tables, source).is_some() {
             "its move waits for a node that is down; if that is lost, remove it with \"hoist node rm\"".to_owned()
+        } else if let Some(target) = targets::inside(tables, source) {
+            format!("it contains backup target {target}; move that, or use --as")
         } else if checkpoints::covers(tables, source) {
             "its service is being updated".to_owned()
         } else if !is_up(tables, &restored.node) {

@@ -14,7 +14,8 @@ use hoist_store::Tables;
 use super::{
     catalog::CatalogEntry,
     coverage::existing_service,
-    destination::{keep_mounted, present_node},
+    destination::present_node,
+    relevance::keep_mounted,
     reports::{self, ReportTopic},
     runner::JobRun,
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older, is_ready},

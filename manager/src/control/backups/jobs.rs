@@ -167,9 +167,13 @@ pub(super) fn shares_target(tables: &Tables, job: &BackupJob, phases: &[BackupPh
 
 fn is_named(job: &BackupJob, name: &str) -> bool {
     const MIN_ID_LENGTH: usize = 6;
+    let project = super::subject::Subject::Project(name.to_owned());
+    let backed_up = job.backed_up_parts().iter().map(|covered| &covered.part);
+    let mut parts = backed_up.chain(job.restored_parts().iter().map(|restored| &restored.snapshot.note.part));
+
     name.len() >= MIN_ID_LENGTH && job.id.as_str().starts_with(name)
         || job.subject.split(", ").any(|subject| subject == name)
-        || job.backed_up_parts().iter().any(|covered| covered.part.belongs_to(name))
+        || parts.any(|part| part.belongs_to(name) || project.covers(part))
 }
 
 impl ControlApi {

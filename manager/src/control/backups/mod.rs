@@ -12,6 +12,7 @@ mod coverage;
 mod destination;
 mod drill;
 mod jobs;
+mod relevance;
 mod reports;
 mod requests;
 mod restore;

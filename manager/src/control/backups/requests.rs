@@ -1,5 +1,7 @@
 //! Turns users' commands into jobs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hoist_proto::{
     id::NodeId,
     spec::{BackupJob, BackupPolicy, BackupWork, CoveredPart, DrillPolicy, RestoreOptions},
@@ -10,15 +12,16 @@ use super::{
     catalog::Choice,
     coverage, destination,
     jobs::{self, RequestedJobs},
+    relevance,
     search::Search,
     session::BackupNodes,
     status,
-    subject::{self, Subject, list},
+    subject::{Subject, list},
     targets,
 };
 use crate::control::{ControlApi, ControlError};
 
-type Labels = std::collections::BTreeMap<String, String>;
+type Labels = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default)]
 pub struct BackupOptions {
@@ -81,12 +84,15 @@ fn choose(tables: &Tables, mut search: Search, name: &str, options: &RestoreOpti
         search.find_id(name).into_iter().for_each(|entry| choice.take(entry));
     }
 
+    if let Some(Subject::Project(project)) = &subject {
+        relevance::leave_out_former_services(tables, project, &mut choice);
+    }
     match subject {
-        Some(Subject::Service(_) | Subject::Project(_)) => destination::keep_mounted(tables, &mut choice.entries),
+        Some(Subject::Service(_) | Subject::Project(_)) => relevance::keep_mounted(tables, &mut choice.entries),
         _ if options.only || options.name.is_some() => {}
         _ => {
             let mut mates = choice.entries.iter().flat_map(|entry| search.catalog.mates(entry)).cloned().collect();
-            destination::keep_mounted(tables, &mut mates);
+            relevance::keep_mounted(tables, &mut mates);
             mates.iter().for_each(|mate| choice.take(mate));
         }
     }
@@ -98,8 +104,8 @@ fn choose(tables: &Tables, mut search: Search, name: &str, options: &RestoreOpti
     Ok(choice)
 }
 
-/// A dump is not the files of its volume, so it must never take their place.
-fn leave_out_dumps(choice: &mut Choice) -> Result<(), ControlError> {
+/// A dump is not the files of its volume, so it must never take their place. Returns what to do instead.
+fn leave_out_dumps(choice: &mut Choice) -> Result<Option<String>, ControlError> {
     let dumps =
         list(choice.entries.extract_if(.., |entry| entry.snapshot.note.is_dump).map(|entry| entry.part().name()));
     let advice = format!("the backup of {dumps} is a dump; restore it with --as NAME, and load its file \"dump\"");
@@ -107,8 +113,28 @@ fn leave_out_dumps(choice: &mut Choice) -> Result<(), ControlError> {
     if choice.entries.is_empty() {
         return Err(ControlError::Refused(advice));
     }
-    choice.warnings.extend((!dumps.is_empty()).then_some(advice));
-    Ok(())
+    Ok((!dumps.is_empty()).then_some(advice))
+}
+
+/// Returns the service of this name, or those whose backups cover the volume or the project.
+fn services_named(tables: &Tables, name: &str, parts: &[CoveredPart]) -> Result<BTreeSet<String>, ControlError> {
+    if coverage::existing_service(tables, name).is_some() {
+        return Ok([name.to_owned()].into());
+    }
+
+    let mut services = match Subject::find(name, &parts.iter().map(|covered| &covered.part).collect::<Vec<_>>())? {
+        None => BTreeSet::new(),
+        Some(Subject::Service(service)) => [service].into(),
+        Some(subject) => {
+            let named = || parts.iter().filter(|covered| subject.covers(&covered.part));
+            let has_policy = named().any(|covered| covered.policy.to.is_some());
+            let backed_up = named().filter(|covered| covered.policy.to.is_some() == has_policy);
+            backed_up.flat_map(|covered| covered.part.services()).map(str::to_owned).collect()
+        }
+    };
+
+    services.retain(|service| coverage::existing_service(tables, service).is_some());
+    if services.is_empty() { Err(ControlError::NoSuchService(name.to_owned())) } else { Ok(services) }
 }
 
 impl ControlApi {
@@ -147,36 +173,36 @@ impl ControlApi {
         self.request_jobs(|tables| {
             let mut choice = choose(tables, search, name, &options)?;
             let planner = destination::RestorePlanner { tables, wanted: wanted.as_ref(), leader: &self.inner.node };
+            let omission = if options.name.is_none() { leave_out_dumps(&mut choice)? } else { None };
             let parts = match &options.name {
                 Some(new_name) => vec![planner.under_new_name(choice.entries, new_name)?],
-                None => leave_out_dumps(&mut choice).and_then(|()| planner.in_place(choice.entries))?,
+                None => planner.in_place(choice.entries)?,
             };
+            choice.warnings.extend(relevance::nested_data(tables, &parts));
 
             let subject = list(parts.iter().map(|restored| restored.snapshot.note.part.name()));
             let targets = parts.iter().map(|restored| restored.target.clone()).collect();
-            let job = jobs::new(subject, targets, BackupWork::Restore { parts, salvages: options.salvage });
+            let job = jobs::new(subject, targets, BackupWork::Restore { parts, salvages: options.salvage, omission });
             Ok(vec![BackupJob { warnings: choice.warnings, ..job }])
         })
         .await
     }
 
-    /// Tries out the backup that a restore of a service would take. `settings` override those of its policy.
+    /// Tries out the backup that a restore of each service would take. `settings` override those of its policy.
     #[hoist_toolbox::boxed]
     pub async fn request_drill(&self, name: &str, settings: DrillPolicy) -> Result<RequestedJobs, ControlError> {
         self.request_jobs(|tables| {
             let parts = coverage::all_parts(tables);
-            let with_data =
-                subject::find_service(name, &parts.iter().map(|covered| &covered.part).collect::<Vec<_>>())?;
-            let service = with_data.unwrap_or_else(|| name.to_owned());
-            coverage::existing_service(tables, &service).ok_or_else(|| ControlError::NoSuchService(name.to_owned()))?;
-
-            let own = status::drill_policy(tables, &service, parts.iter());
-            let drill = DrillPolicy {
-                cron: None,
-                command: settings.command.or(own.command),
-                timeout: settings.timeout.or(own.timeout),
+            let drill_of = |service: String| {
+                let own = status::drill_policy(tables, &service, parts.iter());
+                let drill = DrillPolicy {
+                    cron: None,
+                    command: settings.command.clone().or(own.command),
+                    timeout: settings.timeout.or(own.timeout),
+                };
+                jobs::new(service, Vec::new(), BackupWork::Drill(drill))
             };
-            Ok(vec![jobs::new(service, Vec::new(), BackupWork::Drill(drill))])
+            Ok(services_named(tables, name, &parts)?.into_iter().map(drill_of).collect())
         })
         .await
     }

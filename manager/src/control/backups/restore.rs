@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{
-        BackupJob, BackupPhase, DataKind, RestoredPart, Task, TaskState, VolumeStep, VolumeStepError,
+        BackupJob, BackupPhase, BackupWork, DataKind, RestoredPart, Task, TaskState, VolumeStep, VolumeStepError,
         backup_step::{DownloadSnapshot, InstallDownloads, InstalledData},
     },
 };
@@ -93,6 +93,9 @@ impl<N: BackupNodes> JobRun<'_, N> {
                 }
             }
 
+            if let BackupWork::Restore { omission, .. } = &job.work {
+                failures.extend(omission.clone());
+            }
             job.phase = if failures.is_empty() { BackupPhase::Succeeded } else { BackupPhase::Failed };
             job.message = [failures, done].concat().join("\n");
             Ok(())

@@ -42,7 +42,7 @@ impl Subject {
 }
 
 /// Returns the full name of a service that has some of this data.
-pub(super) fn find_service(name: &str, parts: &[&BackupPart]) -> Result<Option<String>, ControlError> {
+fn find_service(name: &str, parts: &[&BackupPart]) -> Result<Option<String>, ControlError> {
     if parts.iter().any(|part| part.belongs_to(name)) {
         return Ok(Some(name.to_owned()));
     }

@@ -1,5 +1,7 @@
 //! The targets that the cluster knows.
 
+use std::path::Path;
+
 use hoist_proto::{protocol::Protocol, spec::BackupTarget};
 use hoist_store::Tables;
 
@@ -19,6 +21,12 @@ pub(super) fn names(tables: &Tables) -> impl Iterator<Item = &String> {
 pub(super) fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a BackupTarget, ControlError> {
     let found = tables.automation().and_then(|automation| automation.backup_targets.get(name));
     found.ok_or_else(|| ControlError::NoSuchFile { kind: "backup target", name: name.to_owned() })
+}
+
+/// Returns a target in a directory. A backup of that would hold all earlier ones, and a restore would remove later ones.
+pub(super) fn inside<'a>(tables: &'a Tables, directory: &str) -> Option<&'a String> {
+    let mut all = tables.automation()?.backup_targets.iter();
+    all.find(|(_, target)| Path::new(&target.address).starts_with(directory)).map(|(name, _)| name)
 }
 
 impl ControlApi {

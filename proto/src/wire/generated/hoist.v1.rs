@@ -282,6 +282,9 @@ pub struct HeartbeatRequest {
     /// As in SessionRequest.
     #[prost(uint64, tag = "3")]
     pub disk_age: u64,
+    /// Set until the node has its assignments, and has stopped the tasks that are not among them.
+    #[prost(bool, tag = "4")]
+    pub may_run_unknown_tasks: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeartbeatResponse {
