@@ -141,7 +141,7 @@ fn prepare_forcing(member: &Member) -> Result<(), MemberError> {
     let file = NodeFile::load(&dir(member))?.ok_or(MemberError::NotPart)?;
     if repair::read_own_log(member)?.is_none() {
         return Err(MemberError::Invalid(
-            "this manager has not received the cluster's state; choose another one".into(),
+            "this manager has not received the cluster's state, so a cluster cannot be recovered from it; choose another one".into(),
         ));
     }
     NodeFile { forcing: true, ..file }.save(&dir(member))

@@ -62,8 +62,8 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
         typed: At(data),
     },
     UsageTableRow {
-        to: "back a volume up",
-        says: &["hoist backup target add offsite ADDRESS", "hoist backup run demo_data"],
+        to: "back a project up",
+        says: &["hoist backup target add offsite ADDRESS", "hoist backup run demo"],
         typed: At(backup),
     },
     UsageTableRow {

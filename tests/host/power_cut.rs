@@ -159,7 +159,7 @@ impl PowerCutHost {
             for entry in
                 fs::read_dir(self.host.data_root().join("containers")).expect("the directory is there").flatten()
             {
-                let advice = format!("or remove the directory path={}", entry.path().display());
+                let advice = format!("{}/container.json was found damaged", entry.path().display());
                 assert!(self.host.daemon_log().contains(&advice), "{what}: {advice}");
                 fs::remove_dir_all(entry.path()).expect("the directory can be removed");
             }
@@ -261,16 +261,13 @@ fn damaged_engine_records_are_never_trusted() {
         "images/state.json",
         "blobs/sha256/*",
     ];
-    assert_eq!(refused(&shapes), ["images/state.json Half"]);
+    assert_eq!(refused(&shapes), [""; 0]);
 }
 
 #[test]
 fn damaged_cluster_records_are_never_trusted() {
     let shapes = ["engine-id", "agent/node-id", "agent/assignments.json", "cluster/key", "cluster/log.redb"];
-    assert_eq!(
-        refused(&shapes),
-        ["agent/node-id Half", "cluster/key Half", "cluster/key Gone", "cluster/log.redb Half"]
-    );
+    assert_eq!(refused(&shapes), ["cluster/key Half", "cluster/key Gone", "cluster/log.redb Half"]);
 }
 
 /// Damages the files of each shape in turn; returns the cases in which the daemon refuses to start.

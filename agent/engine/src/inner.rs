@@ -126,6 +126,11 @@ impl EngineInner {
         self.options.run_root.join("containers").join(id.as_str())
     }
 
+    /// Returns where the containers' latest states are, which a reboot may lose.
+    pub(crate) fn states_dir(&self) -> PathBuf {
+        self.options.run_root.join("states")
+    }
+
     pub(crate) fn runtimes(&self) -> Arc<OciRuntimes> {
         self.runtimes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }

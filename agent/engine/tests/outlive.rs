@@ -209,6 +209,7 @@ fn processes_without_a_record_are_killed() {
         let supervisor = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(1).unwrap().parse().unwrap();
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(supervisor), nix::sys::signal::Signal::SIGKILL).unwrap();
         std::fs::remove_file(m.data().join("containers").join(lost.id.as_str()).join("state.json")).unwrap();
+        std::fs::remove_file(m.run().join("states").join(lost.id.as_str())).unwrap();
 
         let engine = m.engine().await;
         assert_eq!(engine.inspect("lost").await.unwrap().state.status, ContainerStatus::Created);

@@ -67,8 +67,14 @@ pub(crate) struct ContainerCell {
 
 impl ContainerHandle {
     /// Creates a handle with the state from the disk, or with a newer one from the run root.
-    pub(crate) fn new(dir: PathBuf, run_dir: PathBuf, record: ContainerRecord, state: ContainerRunState) -> Self {
-        let (state_file, later) = StateFile::open(&dir, &run_dir, state);
+    pub(crate) fn new(
+        dir: PathBuf,
+        run_dir: PathBuf,
+        states_dir: &std::path::Path,
+        record: ContainerRecord,
+        state: ContainerRunState,
+    ) -> Self {
+        let (state_file, later) = StateFile::open(&dir, states_dir.join(record.id.as_str()), state);
         Self {
             id: record.id.clone(),
             dir,

@@ -38,8 +38,7 @@ pub(super) fn lasting_part(state: &ContainerRunState) -> (ContainerStatus, Optio
 
 impl StateFile {
     /// Returns the latest state too, which is `stored` unless the last daemon has left a newer one.
-    pub(super) fn open(dir: &Path, run_dir: &Path, stored: ContainerRunState) -> (Arc<Self>, ContainerRunState) {
-        let recent = run_dir.with_extension("state");
+    pub(super) fn open(dir: &Path, recent: PathBuf, stored: ContainerRunState) -> (Arc<Self>, ContainerRunState) {
         let newer: Option<ContainerRunState> = read_json(&recent);
         let unsynced = newer.clone().filter(|newer| lasting_part(newer) != lasting_part(&stored));
 

@@ -142,7 +142,7 @@ impl EngineInner {
         let state = ContainerRunState { health, ..ContainerRunState::default() };
         // A container that is removed when it stops does not have to survive a power failure.
         let durable = !record.spec.auto_remove;
-        let handle = Arc::new(ContainerHandle::new(dir, self.run_dir(id), record.clone(), state));
+        let handle = Arc::new(ContainerHandle::new(dir, self.run_dir(id), &self.states_dir(), record.clone(), state));
         // Not synced yet: if a power failure leaves only a part of the first record, the container is removed.
         write_json(&handle.record_path(), &record, false)?;
         if durable {

@@ -24,6 +24,7 @@ use crate::record::{ContainerRecord, initial_health};
 pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
     let root = engine.options.data_root.join("containers");
     fs_err::create_dir_all(&root)?;
+    fs_err::create_dir_all(engine.states_dir())?;
     let running = engine.options.run_root.join("containers");
     fs_err::create_dir_all(&running)?;
     for dir in [&root, &running] {
@@ -117,7 +118,7 @@ fn load(engine: &EngineInner, id: &ContainerId) -> Option<ContainerHandle> {
         }
     }
     engine.selinux.adopt(id, &engine.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux));
-    Some(ContainerHandle::new(dir, engine.run_dir(id), record, state))
+    Some(ContainerHandle::new(dir, engine.run_dir(id), &engine.states_dir(), record, state))
 }
 
 fn stored_state(dir: &Path, record: &ContainerRecord) -> ContainerRunState {

@@ -393,7 +393,7 @@ async fn reopening_discards_leftovers_and_unsynced_records() {
     assert_eq!(store.names("snapshots/l"), std::slice::from_ref(&layer));
     assert!(store.names("snapshots/trash").is_empty());
     assert_eq!(store.names("blobs/partial"), [format!("sha256-{}", orphan.hex())]);
-    assert_eq!(store.names("images"), ["state.json"]);
+    assert!(store.names("images").iter().all(|name| ["state.json", "state.copy"].contains(&name.as_str())));
 
     // The image was recorded, but not synced before the machine went down: it is discarded after a reboot.
     let path = root.join("images/state.json");
@@ -413,8 +413,9 @@ async fn reopening_discards_leftovers_and_unsynced_records() {
     fs_err::write(root.join("blobs/sha256").join(image.id.hex()), b"{}").unwrap();
     let damaged = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
     assert!(matches!(damaged.get("b").await, Err(Error::NotFound(_))));
-    // A state file that cannot be read causes an error that names it, and is not overwritten.
+    // If neither the state file nor its copy can be read, the error names it, and it is not overwritten.
     fs_err::write(&path, "{").unwrap();
+    fs_err::write(path.with_extension("copy"), "{").unwrap();
     let error = ImageStore::open(&root, ImageStoreOptions::default()).await.err().unwrap().to_string();
     assert!(error.contains("state.json"), "{error}");
     fs_err::write(&path, r#"{"version":99,"images":{},"layers":{}}"#).unwrap();
