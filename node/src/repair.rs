@@ -15,6 +15,11 @@ pub(super) fn read_own_log(member: &Member) -> Result<Option<(ClusterBackup, Nod
     Ok(ClusterBackup::of_log(&dir(member), key.as_ref(), member.inner.parts.clock.clone())?)
 }
 
+/// Returns whether a restore has got as far as writing the log. Releases before 0.7 could leave its mark behind.
+pub(super) fn has_own_log(member: &Member) -> bool {
+    matches!(read_own_log(member), Ok(Some(_)) | Err(MemberError::Locked | MemberError::WrongKey))
+}
+
 pub(super) fn raise_generation(member: &Member, state: &mut ClusterBackup) {
     // An earlier release, to which this cluster may go back, would lock out the nodes that know the generation.
     if member.inner.parts.protocol >= Protocol::GENERATIONS {

@@ -74,8 +74,7 @@ pub(super) async fn restore(
             ..NodeFile::default()
         };
         file.save(&dir)?;
-        supervisor.start_node_with(ManagerStartMode::Restored(tables)).await?;
-        NodeFile { restoring: false, ..NodeFile::load(&dir)?.unwrap_or(file) }.save(&dir)
+        supervisor.start_node_with(ManagerStartMode::Restored(tables)).await
     };
     if let Err(error) = begun.await {
         supervisor.stop_node().await;

@@ -119,7 +119,9 @@ impl RunningNode {
         with: ManagerStartMode,
     ) -> Result<(Self, MemberSnapshot), MemberError> {
         match NodeFile::load(&dir(member))? {
-            Some(file) if file.restoring && !matches!(with, ManagerStartMode::Restored(_)) => {
+            Some(file)
+                if file.restoring && !matches!(with, ManagerStartMode::Restored(_)) && !repair::has_own_log(member) =>
+            {
                 tracing::warn!("the daemon was stopped while restoring a swarm: restore it again");
                 remove_cluster_data(member).await?;
                 Self::start_standalone(member).await
@@ -269,6 +271,11 @@ impl RunningNode {
             };
             let config = Self::manager_config(member, &node, Some(membership), lock.log_key()?, restore);
             let started = manager.insert(Manager::start(config).await?);
+
+            // Both end here, since the running node writes its own copy of the file from now on.
+            if std::mem::take(&mut file.restoring) {
+                file.save(&dir)?;
+            }
             if std::mem::take(&mut file.forcing) {
                 started.control().drop_other_managers(&node, subject.generation).await?;
                 file.managers.retain(|known| known.node == node.as_str());

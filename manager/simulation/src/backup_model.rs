@@ -134,15 +134,16 @@ impl SimulatedBackups {
         id
     }
 
-    /// Returns the ids of another cluster's snapshots, and of the last of each series whose set is whole and not empty.
+    /// Returns the ids of another cluster's snapshots, and of the last of each series that has data and a whole, trusted set.
     fn indispensable(&self) -> Vec<&String> {
         let mut sets: BTreeMap<&String, Vec<&StoredSnapshot>> = BTreeMap::new();
         for snapshot in &self.snapshots {
             sets.entry(&snapshot.note.set.id).or_default().push(snapshot);
         }
-        sets.retain(|_, set| set.iter().all(|part| part.note.set.parts == set.len() && part.note.bytes > Some(0)));
+        sets.retain(|_, set| set.iter().all(|part| part.note.set.parts == set.len() && !part.note.set.is_suspect));
 
         let mut good: Vec<&StoredSnapshot> = sets.into_values().flatten().collect();
+        good.retain(|snapshot| snapshot.note.bytes > Some(0));
         good.sort_by_key(|snapshot| snapshot.note.set.moment);
         let last: BTreeMap<String, _> =
             good.into_iter().map(|snapshot| (snapshot.note.part.series(), snapshot)).collect();

@@ -47,6 +47,10 @@ fn former_managers_give_no_orders(recover: impl Fn(&ShopLab)) {
     }
     shop.m1("node promote m2 m3").ok();
     wait_for_node(&shop, "m2 Ready Reachable\nm3 Ready Reachable");
+
+    shop.lab(&["stop", "m1"]).ok();
+    shop.lab(&["start", "m1"]).ok();
+    wait_for_node(&shop, "w1 Ready");
     assert_eq!((shop.at("w1", "ps -q").ok(), shop.rows()), (container, rows));
 }
 
@@ -72,7 +76,12 @@ fn a_job_that_waited_in_a_snapshot_is_held() {
     replace_disk(&shop, "m1");
     let restored = shop.shell("m1", "hoist import root.tar busybox; hoist swarm snapshot restore snapshot <key");
     assert!(restored.stderr.contains("hoist job release 1"), "{restored:?}");
-    assert!(shop.m1("job ls").ok().contains("held"));
+
+    // Earlier releases could leave this mark of an unfinished restore behind.
+    shop.lab(&["stop", "m1"]).ok();
+    shop.shell("m1", r#"sed -i '1s/{/{"restoring":true,/' d/lab/lab/m1/cluster/node.json"#).ok();
+    shop.lab(&["start", "m1"]).ok();
+    shop.wait_for("m1", "job ls", "held");
 }
 
 #[test]
