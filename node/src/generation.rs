@@ -8,9 +8,10 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use hoist_link::NodeLink;
 use hoist_manager::control::ControlApi;
+use hoist_proto::spec::Node;
 use tokio::sync::mpsc;
 
-use super::{MembershipCommand, remotes::Remotes};
+use super::{MembershipCommand, file::KnownManager, remotes::Remotes};
 
 const GREETING_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -31,11 +32,24 @@ pub async fn follow(
         tracing::warn!(generation = known, "the cluster has been recovered; its former managers no longer count");
         remotes.save_generation(known);
 
-        if manager.is_some() {
+        if let Some(control) = &manager {
+            look_among_all_nodes(&remotes, control);
             // The supervisor ends this loop.
             let _ = wishes.send(MembershipCommand::Restart).await;
         }
     }
+}
+
+/// A manager that took itself for the only one knows no other, as when two were forced at the same time.
+fn look_among_all_nodes(remotes: &Remotes, control: &ControlApi) {
+    if remotes.managers().len() > 1 {
+        return;
+    }
+
+    let address_of =
+        |node: &Arc<Node>| KnownManager { node: node.id.to_string(), raft_id: 0, address: node.address.clone() };
+    remotes
+        .set_managers(control.store().view(|tables| tables.nodes().iter().map(address_of).map(Into::into).collect()));
 }
 
 /// A snapshot is restored at the address of a lost manager, but under another id, so raft never connects to it.

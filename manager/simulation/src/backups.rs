@@ -71,7 +71,10 @@ impl BackupNodes for ReachedNodes<'_> {
             asked.moved_volume.take_if(|_| is_here);
         }
 
-        world.record_event(|| format!("manager {} asks {} for {:?}", self.manager, node.short(), request.step));
+        // The cluster's state is sealed with a key that the seed does not determine.
+        if !matches!(request.step, BackupStep::UploadState(_)) {
+            world.record_event(|| format!("manager {} asks {} for {:?}", self.manager, node.short(), request.step));
+        }
         let answer = world.backups.borrow_mut().take(&asked, *request).map_err(|failure| match failure {
             StepFailure::Refused(why) => refused(why),
             StepFailure::Violation(what) => {
