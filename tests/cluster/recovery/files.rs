@@ -23,8 +23,10 @@ fn write_built_project(shop: &ShopLab) {
 }
 
 /// Commands, each with another that shows its effect, and a part of that one's output.
-const ACKNOWLEDGED: [[&str; 3]; 14] = [
+const ACKNOWLEDGED: [[&str; 3]; 15] = [
     ["import root.tar imported", "run --rm --pull never imported echo runs", "runs"],
+    // The last command commits the journal, and with it the new names of the blobs.
+    ["save imported | hoist load; hoist volume create other", "run --rm --pull never imported echo runs", "runs"],
     ["build -t built .", "run --rm --pull never built cat /built", "built"],
     ["tag built tagged", "images", "tagged"],
     ["network create kept", "network ls", "kept"],

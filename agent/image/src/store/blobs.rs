@@ -101,6 +101,7 @@ impl BlobStore {
     /// Turns a complete, verified partial file into a blob.
     pub(crate) fn commit(&self, partial: &PartialBlob) -> Result<(), Error> {
         let path = self.path(&partial.digest);
+        sync_if_replacing(&partial.path, &path)?;
         fs::rename(&partial.path, &path).map_err(|e| Error::io("store blob", path, e))
     }
 
@@ -162,6 +163,14 @@ impl BlobStore {
         }
         freed
     }
+}
+
+/// Images that are on the disk may rely on the blob that is there, and a power failure would leave them an empty one.
+fn sync_if_replacing(new: &Path, blob: &Path) -> Result<(), Error> {
+    if !blob.exists() {
+        return Ok(());
+    }
+    fs::File::open(new).and_then(|file| file.sync_data()).map_err(|e| Error::io("store blob", blob, e))
 }
 
 fn remove_unused_file(path: &Path, digest: &Digest, pins: &DigestPins, is_recorded: impl FnOnce() -> bool) -> u64 {
@@ -249,6 +258,7 @@ impl BlobWriter {
         let digest = self.hasher.finish();
         let pin = pins.pin(&digest);
         let path = self.blobs.path(&digest);
+        sync_if_replacing(self.file.path(), &path)?;
         self.file.persist(&path).map_err(|e| Error::io("store blob", path, e.error))?;
         Ok((digest, self.size, pin))
     }
