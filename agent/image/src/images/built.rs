@@ -276,7 +276,7 @@ impl ImageStore {
         let oci = manifest.media_type.as_deref() == Some(media_type::OCI_MANIFEST);
         let new = self.with_media_types(manifest, manifest.layers.clone(), oci)?;
         let _pin = self.inner.pins.pin(&new.descriptor.digest);
-        self.inner.blobs.put_as(&new.descriptor.digest, &new.bytes, false)?;
+        self.inner.blobs.put_as(&new.descriptor.digest, &new.bytes, true)?;
         self.inner
             .state
             .update(|state| {
