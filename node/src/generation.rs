@@ -27,7 +27,7 @@ pub async fn follow(
     loop {
         known = tokio::select! {
             Ok(later) = generation.wait_for(|generation| *generation > known) => *later,
-            () = greet_missing_managers(&link, manager.as_ref()) => continue,
+            () = greet_managers(&link, &remotes, manager.as_ref()) => return,
         };
         tracing::warn!(generation = known, "the cluster has been recovered; its former managers no longer count");
         remotes.save_generation(known);
@@ -53,13 +53,21 @@ fn look_among_all_nodes(remotes: &Remotes, control: &ControlApi) {
 }
 
 /// A snapshot is restored at the address of a lost manager, but under another id, so raft never connects to it.
-async fn greet_missing_managers(link: &NodeLink, manager: Option<&ControlApi>) {
+///
+/// All are greeted at the start, before former managers can elect a leader, and from then on those that are missing.
+async fn greet_managers(link: &NodeLink, remotes: &Remotes, manager: Option<&ControlApi>) {
     let Some(control) = manager else { return std::future::pending().await };
-    tokio::time::sleep(GREETING_INTERVAL).await;
+    let own = link.credentials().identity().subject.node.to_string();
+    let others = remotes.managers().into_iter().filter(|manager| manager.node_id != own);
+    let mut addresses: Vec<String> = others.map(|manager| manager.address).collect();
 
-    let addresses: Vec<String> = control.store().view(|tables| {
-        let missing = tables.nodes().iter().filter(|node| node.raft.as_ref().is_some_and(|raft| !raft.reachable));
-        missing.map(|node| node.address.clone()).collect()
-    });
-    join_all(addresses.iter().map(|address| link.greet(address)).collect::<Vec<_>>()).await;
+    loop {
+        join_all(addresses.iter().map(|address| link.greet(address)).collect::<Vec<_>>()).await;
+        tokio::time::sleep(GREETING_INTERVAL).await;
+
+        addresses = control.store().view(|tables| {
+            let missing = tables.nodes().iter().filter(|node| node.raft.as_ref().is_some_and(|raft| !raft.reachable));
+            missing.map(|node| node.address.clone()).collect()
+        });
+    }
 }
