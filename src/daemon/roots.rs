@@ -36,7 +36,7 @@ const PRIVATE_DATA_DIRS: [&str; 12] = [
 ];
 /// Directories in a run root that only root may enter. The run root itself stays accessible, because the socket's group
 /// must reach the socket.
-const PRIVATE_RUN_DIRS: [&str; 6] = ["build", "containers", "endpoints", "netns", "peers", "secrets"];
+const PRIVATE_RUN_DIRS: [&str; 7] = ["build", "containers", "endpoints", "netns", "peers", "secrets", "states"];
 /// Other names that can occur in a data root that contains only Hoist's files.
 const OTHER_DATA_ENTRIES: [&str; 5] = ["daemon.lock", "engine-id", IDS_FILE, "lab", "lost+found"];
 
