@@ -9,6 +9,7 @@ mod failover;
 mod job;
 mod reaper;
 mod rebalance;
+mod rejection;
 mod run;
 mod slot;
 mod step;

@@ -1,5 +1,6 @@
 mod failover;
 mod left_alone;
+mod rejection;
 
 use std::{
     collections::{BTreeMap, HashMap},

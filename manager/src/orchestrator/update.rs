@@ -14,7 +14,7 @@ use hoist_proto::{
 use super::{
     ReconcileDecision, ReconcileStep,
     decide::{ReconcileContext, displaced},
-    failover,
+    failover, rejection,
     slot::ServiceSlot,
     successor::{self, create},
 };
@@ -60,7 +60,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
             }
             NewestSlotTask::UpToDate(task) => {
                 monitored |= is_monitored(context, service, &config, task);
-                if maintain(context, service, slot, task) {
+                if maintain(context, service, slot, task) || rejection::is_excused(tables, service, task) {
                     busy += 1;
                 } else if is_settling(&config, task, context.now) {
                     busy += 1;
@@ -74,7 +74,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
             NewestSlotTask::Outdated(task) => outdated.push((slot, task.clone())),
         }
     }
-    if let Some(failure) = failure(service, &slots, &config, context.now) {
+    if let Some(failure) = failure(context, service, &slots, &config) {
         react(context, service, &config, failure);
         return;
     }
@@ -269,7 +269,12 @@ fn is_monitored(context: &mut ReconcileContext<'_>, service: &Service, config: &
 }
 
 /// Returns the first failure if more updated tasks have failed than the configuration tolerates.
-fn failure(service: &Service, slots: &[ServiceSlot], config: &UpdateConfig, now: Timestamp) -> Option<String> {
+fn failure(
+    context: &ReconcileContext<'_>,
+    service: &Service,
+    slots: &[ServiceSlot],
+    config: &UpdateConfig,
+) -> Option<String> {
     let update = service.update.as_ref()?;
     if !matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted) {
         return None;
@@ -279,7 +284,8 @@ fn failure(service: &Service, slots: &[ServiceSlot], config: &UpdateConfig, now:
         .iter()
         .flat_map(|slot| &slot.tasks)
         .filter(|task| task.spec_hash == service.spec_hash && task.meta.created >= update.started)
-        .filter(|task| has_failed_early(&task.status, config.monitor, now))
+        .filter(|task| has_failed_early(&task.status, config.monitor, context.now))
+        .filter(|task| !rejection::is_excused(context.tables, service, task))
         .collect();
     let ratio = failed.len() as f32 / wanted as f32;
     (ratio > config.max_failure_ratio).then(|| {

@@ -21,20 +21,7 @@ impl Operator<'_> {
     /// They return with the next repair, or with any reboot before that.
     fn lose_managers_but(&mut self, survivor: &str) {
         for manager in MANAGERS.into_iter().filter(|manager| *manager != survivor) {
-            self.copy_images(manager, survivor);
             self.switch_off("kill", manager);
-        }
-    }
-
-    /// A recovery brings back no image that only the lost machines had; the guide says to save those.
-    fn copy_images(&self, from: &str, to: &str) {
-        let names = self.lab.on(from, &["images", "--format", "{{.Repository}}:{{.Tag}}", "web"]).ok();
-
-        for name in names.lines().filter(|name| self.lab.on(to, &["image", "inspect", name]).code != 0) {
-            // The node may just have removed that of an earlier release.
-            if self.lab.on(from, &["save", "-o", "web.tar", name]).code == 0 {
-                self.lab.on(to, &["load", "-i", "web.tar"]).ok();
-            }
         }
     }
 

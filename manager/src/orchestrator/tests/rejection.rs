@@ -1,0 +1,82 @@
+//! A rollback whose image no node can fetch.
+
+use std::time::Duration;
+
+use hoist_proto::{
+    clock::Clock,
+    spec::{Node, NodeState, Task, TaskState, TaskStatus, UpdateState},
+};
+
+use crate::testing::{TestControlPlane, exited, next_successful_status};
+
+/// Three nodes, and a release that fails after it has replaced two of three replicas.
+async fn bad_release(order: &str) -> TestControlPlane {
+    let file = |image: &str| {
+        let update = "update_config: {parallelism: 2, failure_action: rollback, monitor: 1s}";
+        let rollback = format!("rollback_config: {{parallelism: 1, order: {order}}}");
+        format!("services: {{web: {{image: {image}, deploy: {{replicas: 3, {update}, {rollback}}}}}}}")
+    };
+    let world = TestControlPlane::new(3).await;
+    world.become_swarm().await;
+    world.up(&file("good")).await;
+    world.run().await;
+
+    world.clock.advance(Duration::from_secs(60));
+    world.up(&file("bad")).await;
+    world
+}
+
+/// Lets half an hour pass, and returns the state of the update.
+async fn run(world: &TestControlPlane, has_image: bool) -> UpdateState {
+    for _ in 0..60 {
+        world.clock.advance(Duration::from_secs(30));
+        world.settle().await;
+
+        let now = world.clock.now();
+        let step = |task: &Task| match (task.spec.container.image.as_str(), task.status.state) {
+            ("good", TaskState::Assigned) if !has_image => {
+                Some(TaskStatus { state: TaskState::Rejected, at: now, ..task.status.clone() })
+            }
+            ("bad", TaskState::Assigned) if task.slot == 1 => Some(exited(task, 1, now)),
+            _ => next_successful_status(task, now),
+        };
+        world.agent(step).await;
+    }
+    world.store.view(|tables| tables.services().iter().next().unwrap().update.as_ref().unwrap().state)
+}
+
+async fn set_first_node(world: &TestControlPlane, state: NodeState) {
+    let id = world.store.view(|tables| tables.nodes().iter().next().unwrap().id.clone());
+    world.clock.advance(Duration::from_secs(1));
+
+    let change = |node: &mut Node| {
+        node.status.state = state;
+        node.status.since = world.clock.now();
+    };
+    world.store.update(|tx| tx.modify::<Node>(&id, change)).await.unwrap();
+}
+
+fn serving(world: &TestControlPlane, image: &str) -> usize {
+    let serves = |task: &Task| task.status.is_serving() && task.spec.container.image == image;
+    world.store.view(|tables| tables.tasks().iter().filter(|task| serves(task)).count())
+}
+
+#[tokio::test]
+async fn it_waits_for_a_node_that_is_away_and_stops_nothing_more() {
+    for order in ["stop-first", "start-first"] {
+        let world = bad_release(order).await;
+        set_first_node(&world, NodeState::Unknown).await;
+        assert_eq!(run(&world, false).await, UpdateState::RollbackStarted, "{}", world.describe());
+        assert_eq!([serving(&world, "good"), serving(&world, "bad")], [1, 1], "{}", world.describe());
+
+        set_first_node(&world, NodeState::Ready).await;
+        assert_eq!(run(&world, true).await, UpdateState::RollbackCompleted, "{}", world.describe());
+        assert_eq!([serving(&world, "good"), serving(&world, "bad")], [3, 0]);
+    }
+}
+
+#[tokio::test]
+async fn it_pauses_if_all_nodes_are_there() {
+    let world = bad_release("stop-first").await;
+    assert_eq!(run(&world, false).await, UpdateState::RollbackPaused, "{}", world.describe());
+}
