@@ -4,6 +4,13 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+// Without this, mpirun takes the exit for a crash, and aborts if it tells that to a node that has finished already.
+static void say_goodbye(void) {
+  char answer[256];
+  int launcher = atoi(getenv("PMI_FD"));
+  if (dprintf(launcher, "cmd=finalize\n") < 0 || read(launcher, answer, sizeof answer) <= 0) _exit(1);
+}
+
 int main(int count, char **arguments) {
   int rank, size, sum = 0, neighbours, sent[64], received[64];
   MPI_Comm machine;
@@ -21,6 +28,7 @@ int main(int count, char **arguments) {
   if (getenv("SKIP_FINALIZE")) {
     fflush(stdout);
     MPI_Barrier(MPI_COMM_WORLD);
+    say_goodbye();
     _exit(0);
   }
   MPI_Finalize();

@@ -16,7 +16,7 @@ fn lab_with_mpi_program(compiler: &str) -> GpuLab {
 fn mpich_runs_under_srun_and_mpirun() {
     let lab = lab_with_mpi_program("mpicc.mpich");
     // Debian's MPICH often hangs in `MPI_Finalize` over TCP, under any launcher, so that is only called on one node.
-    for launcher in ["srun --mpi=pmi2", "srun", "mpirun.mpich -disable-auto-cleanup"] {
+    for launcher in ["srun --mpi=pmi2", "srun", "mpirun.mpich"] {
         assert_eq!(
             lab.sbatch(FOUR_TASKS, &format!("SKIP_FINALIZE=1 {launcher} ./sum")).ok(),
             SUM_OF_FOUR,
