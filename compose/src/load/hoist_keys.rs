@@ -49,6 +49,11 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
         let checked = hoist_keys::volume_labels(Default::default(), moves.as_ref(), backup.as_ref()).map(drop);
         report_error(volume, &format!("{}: ", subject(["volumes", name])), checked, report);
     }
+    let services_and_volumes = entries(tree.get("services")).chain(entries(tree.get("volumes")));
+    for owner in services_and_volumes.map(|(_, owner)| owner).chain([tree]) {
+        warn_if_dumped_service_is_unknown(tree, owner, report);
+    }
+
     let resources = ["networks", "secrets", "configs"].map(|section| entries(tree.get(section)));
     for (key, value) in resources.into_iter().flatten().flat_map(|(_, resource)| own_keys(resource)) {
         warn_if_unknown(key, value, &[], report);
@@ -98,6 +103,19 @@ fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Re
 
 fn check_backup(policy: &serde_json::Value) -> Result<(), KeyError> {
     hoist_keys::service_labels("", Default::default(), Some(policy), None).map(drop)
+}
+
+/// It is no error, because a service of another project may mount the volume.
+fn warn_if_dumped_service_is_unknown(tree: &Node, owner: &Node, report: &mut LoadReport) {
+    let Some(node) = owner.at([BACKUP, "dump", "service"]) else { return };
+    let Some(wanted) = node.as_str() else { return };
+
+    let names = || entries(tree.get("services")).map(|(name, _)| name);
+    if names().any(|name| wanted == name || wanted.ends_with(&format!("_{name}"))) {
+        return;
+    }
+    let hint = nearest(wanted, names()).map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
+    report.warn(Some(node.key), format!("{BACKUP}: the project has no service {wanted:?} to make the dump{hint}"));
 }
 
 fn entries(node: Option<&Node>) -> impl Iterator<Item = (&str, &Node)> {
@@ -186,6 +204,7 @@ mod tests {
             ("x-hoist-update: {tags: newest}", "expected versions"),
             ("x-hoist-update: {cron: daily at four}", "x-hoist-update.cron"),
             ("x-hoist-update: {undo_data: always}", "expected true or false"),
+            ("x-hoist-backup: {to: offsite, dump: {service: webb, command: dump}}", "did you mean \"web\"?"),
             ("x-hoist-backup: true", "expected a mapping"),
             ("x-hoist-backup: {to: offsite, exclude: ./cache}", "where a mount is in the container"),
             ("x-hoist-backup: {to: offsite, drill: {timeout: soon}}", "expected a duration"),
