@@ -32,6 +32,13 @@ enum Duty {
     Serving,
     /// It is asleep, or still starting.
     NotServing,
+    /// It is asleep, and a start would make a restore of its data fail.
+    BeingRestored,
+}
+
+fn is_being_restored(tables: &Tables, service: &Service) -> bool {
+    let mut parts = tables.open_backup_jobs().flat_map(|job| job.restored_parts());
+    parts.any(|restored| restored.is_in_place && restored.snapshot.note.part.belongs_to(&service.spec.name))
 }
 
 fn duty(tables: &Tables, service: &Service) -> Duty {
@@ -39,7 +46,11 @@ fn duty(tables: &Tables, service: &Service) -> Duty {
     let is_updating = matches!(update, Some(UpdateState::Updating | UpdateState::RollbackStarted));
     let mut dependent_tasks = tables.dependents_of(&service.spec.name).flat_map(|other| tables.tasks_of(&other.id));
 
-    if is_updating || dependent_tasks.any(|task| task.desired <= TaskState::Running && !task.status.state.is_final()) {
+    if service.spec.is_asleep() && is_being_restored(tables, service) {
+        Duty::BeingRestored
+    } else if is_updating
+        || dependent_tasks.any(|task| task.desired <= TaskState::Running && !task.status.state.is_final())
+    {
         Duty::Needed
     } else if tables.tasks_of(&service.id).any(|task| task.status.is_serving()) {
         Duty::Serving
@@ -67,7 +78,7 @@ pub(crate) async fn run(leader: &Leader) {
             let last = activities.entry(service.id.clone()).or_insert(unchanged.unwrap_or(now));
             let is_asleep = match service.spec.is_asleep() {
                 _ if duty == Duty::Needed => false,
-                true => load.open == 0,
+                true => load.open == 0 || duty == Duty::BeingRestored,
                 false => service.spec.sleep_after.is_some_and(|idle| last.at.elapsed() >= idle),
             };
             if is_asleep != service.spec.is_asleep()

@@ -65,6 +65,26 @@ fn an_interrupted_restore_replaces_nothing() {
 }
 
 #[test]
+fn a_request_to_a_sleeping_service_waits_for_its_restore() {
+    let web = "image: busybox, init: true, command: httpd -f -h /data, volumes: ['data:/data']";
+    let sleeps = "x-hoist-route: {host: shop.test, port: 80, wait: 5m}, x-hoist-scale: {idle: 1s}";
+    let host =
+        host_with_project(&format!("name: shop\nservices: {{web: {{{web}, {sleeps}}}}}\nvolumes: {{data: {{}}}}"));
+    let write = |text: &str| format!("hoist run --rm -v shop_data:/data busybox sh -c 'echo {text} >/data/note'");
+    shell(&host, &format!("{}; hoist backup run shop_web; {}", write("first"), write("second"))).ok();
+    wait_for_output(&host, "hoist ps -q", "");
+
+    make_restic_hang(&host, "restore");
+    shell(&host, "{ hoist backup restore shop_web && touch restored; } >/dev/null 2>&1 &").ok();
+    wait_for_output(&host, "ls hangs", "hangs\n");
+
+    let request = "curl -s --noproxy '*' -H 'Host: shop.test' 127.0.0.1/note";
+    shell(&host, &format!("{request} >answer 2>&1 & {request} -m 3")).fails(28);
+    shell(&host, "rm hang").ok();
+    wait_for_output(&host, "cat answer; ls restored", "first\nrestored\n");
+}
+
+#[test]
 fn a_backup_is_finished_after_its_daemon_has_died() {
     let mut host = host_with_notes("{to: offsite}");
     make_restic_hang(&host, "backup");
