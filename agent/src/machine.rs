@@ -4,7 +4,7 @@ use std::io;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Claim, ClusterNetwork, ClusterVolume, NodeDescription, ProxyReport, RouteTable},
+    spec::{Claim, ClusterNetwork, ClusterVolume, FoundSessionFiles, NodeDescription, ProxyReport, RouteTable},
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use tokio::sync::watch;
@@ -85,6 +85,11 @@ pub trait Machine: Containers {
     /// Begins to end the claims of these removed services on paths that users have deleted.
     fn tidy_claims(&self, removed: Vec<ServiceId>) {
         let _ = removed;
+    }
+
+    /// Returns the containers that have the files of interactive sessions.
+    async fn session_files(&self) -> Vec<FoundSessionFiles> {
+        Vec::new()
     }
 
     /// Returns the ids that the node had before it left a cluster or joined one.

@@ -93,6 +93,7 @@ async fn run_session(
     // On a standalone machine, no other node could have the data.
     let inventory = if dispatchers.has_others() { machine.inventory().await } else { None };
     let claim_owners = worker.inner.claims.owners(&**machine);
+    let session_files = if dispatchers.has_others() { machine.session_files().await } else { Vec::new() };
     let request = SessionRequest {
         node_id: caller.node.to_string(),
         description,
@@ -103,6 +104,7 @@ async fn run_session(
         disk_age: dispatchers.disk_age(),
         former_ids: machine.former_ids(),
         claim_owners: serde_json::to_vec(&claim_owners).expect("owners have only strings and numbers"),
+        session_files: serde_json::to_vec(&session_files).expect("these have only strings"),
     };
     let opening = async {
         let mut messages = client.session(request).await?.into_inner();

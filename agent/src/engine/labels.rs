@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{label, spec::Task};
 
+pub(super) const SERVICE_NAME_LABEL: &str = "hoist.service.name";
 pub(super) const SPEC_HASH_LABEL: &str = "hoist.spec-hash";
 pub(super) const SWARM_TASK_LABEL: &str = "com.docker.swarm.task";
 
@@ -17,7 +18,7 @@ pub(super) fn service_and_slot(labels: &BTreeMap<String, String>) -> Option<(&st
 pub(super) fn add_task_labels(labels: &mut BTreeMap<String, String>, task: &Task) {
     let mut put = |key: &str, value: String| drop(labels.insert(key.to_owned(), value));
     put(label::TASK_SERVICE, task.service.to_string());
-    put("hoist.service.name", task.service_name.to_string());
+    put(SERVICE_NAME_LABEL, task.service_name.to_string());
     put(label::TASK, task.id.to_string());
     put(label::TASK_NAME, format!("{}.{}", task.service_name, task.slot));
     put(SPEC_HASH_LABEL, task.spec_hash.to_string());

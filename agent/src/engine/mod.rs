@@ -15,6 +15,7 @@
 //!   progress of a pull.
 //! - `secrets` restores secrets after a reboot, `cluster_data` exchanges information about volumes and images with the
 //!   managers, and `collect` removes the logs and images of old tasks.
+//! - `session_files` finds the containers of interactive sessions, which recovered managers may not know.
 
 mod anonymous_volumes;
 mod attach;
@@ -37,6 +38,7 @@ mod resources;
 mod routes;
 mod script;
 mod secrets;
+mod session_files;
 mod silent_peers;
 mod start;
 mod status;
@@ -57,7 +59,9 @@ use hoist_engine::{Engine, EventSubscription};
 use hoist_proto::{
     id::{NodeId, ServiceId},
     label::TASK,
-    spec::{Claim, ClusterNetwork, ClusterVolume, DeviceKind, NodeDescription, ProxyReport, RouteTable},
+    spec::{
+        Claim, ClusterNetwork, ClusterVolume, DeviceKind, FoundSessionFiles, NodeDescription, ProxyReport, RouteTable,
+    },
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
@@ -335,6 +339,10 @@ impl Machine for EngineMachine {
 
     fn tidy_claims(&self, removed: Vec<ServiceId>) {
         self.end_claims_on_deleted_paths(removed);
+    }
+
+    async fn session_files(&self) -> Vec<FoundSessionFiles> {
+        self.find_session_files().await
     }
 
     fn former_ids(&self) -> Vec<String> {

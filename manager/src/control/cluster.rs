@@ -12,7 +12,7 @@ use hoist_proto::{
 use hoist_store::{StoreError, Tx};
 
 use super::{ControlApi, ControlError};
-use crate::ca;
+use crate::{ca, queue::recovered_sessions};
 
 /// The tokens with which nodes can join.
 #[derive(Debug, Clone)]
@@ -39,6 +39,8 @@ pub(crate) fn begin_generation(tx: &mut Tx<'_>, node: &NodeId, generation: u64) 
     for task in tx.tasks().iter().filter(is_expected).cloned().collect::<Vec<_>>() {
         tx.modify::<Task>(&task.id, |task| task.is_recovered = true)?;
     }
+    recovered_sessions::mark_all(tx)?;
+
     drop_managers_but(tx, node)
 }
 

@@ -74,6 +74,12 @@ impl ControlApi {
         all
     }
 
+    /// Waits until a node has reported a claim on this volume or path.
+    #[hoist_toolbox::boxed]
+    pub async fn wait_for_claim(&self, source: &str) {
+        self.inner.store.wait_for(|tables| (!claims::on_source(tables, source).is_empty()).then_some(())).await;
+    }
+
     /// Returns the node with the copy of a volume that tasks use.
     pub fn node_of_volume(&self, name: &str) -> Option<Arc<Node>> {
         self.inner.store.view(|tables| tables.nodes().get(inventory::holders(tables, name).next_back()?).cloned())

@@ -12,17 +12,17 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 use hoist_toolbox::chain;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ControlApi, ControlError};
-use crate::placement::moves::tasks_with;
+use crate::placement::moves::{is_reported, tasks_with};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The users are stopped after this many passes, or once a pass is this small or no smaller than the one before.
 const MAX_LIVE_PASSES: usize = 5;
 const SMALL_PASS_BYTES: u64 = 16 << 20;
-/// Longer than the nodes take to report their volumes, so that no earlier report is believed after the move.
-const INVENTORY_DELAY: Duration = Duration::from_millis(1500);
+/// How long the end of a move waits for the nodes' reports.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the leader reaches the volumes of nodes. Every request ends when its node is down.
 pub trait VolumeNodes {
@@ -164,7 +164,11 @@ impl<N: VolumeNodes> Mover<'_, N> {
         if self.has_source() {
             self.step(&self.moving.from, |id, volumes| VolumeStep::Retire { id, volumes }).await?;
         }
-        sleep(INVENTORY_DELAY).await;
+
+        let reported = self.control.inner.store.wait_for(|tables| is_reported(tables, &self.moving).then_some(()));
+        if timeout(REPORT_TIMEOUT, reported).await.is_err() {
+            tracing::warn!(volumes = ?self.moving.volumes, "a move ends before its nodes have reported its result");
+        }
         self.advance(MovePhase::Finishing, None, None).await
     }
 

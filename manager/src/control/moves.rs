@@ -94,7 +94,15 @@ fn why_cannot_follow(spec: &ServiceSpec, task: &Task, from: &Node, to: &Arc<Node
 
 fn set_node(tx: &mut Tx<'_>, moving: &VolumeMove, node: &NodeId) -> Result<(), ControlError> {
     let ids: Vec<_> = moving.volumes.iter().filter_map(|name| Some(tx.volumes().named(name)?.id.clone())).collect();
-    ids.iter().try_for_each(|id| Ok(tx.modify::<ClusterVolume>(id, |volume| volume.nodes = vec![node.clone()])?))
+    let is_switch = *node == moving.to;
+
+    for id in ids {
+        tx.modify::<ClusterVolume>(&id, |volume| {
+            volume.nodes = vec![node.clone()];
+            volume.unreported_by = if is_switch { vec![moving.from.clone(), moving.to.clone()] } else { Vec::new() };
+        })?;
+    }
+    Ok(())
 }
 
 impl ControlApi {

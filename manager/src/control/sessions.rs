@@ -131,6 +131,13 @@ impl ControlApi {
             .unwrap_or(SessionStep::Rest)
     }
 
+    /// Waits for as long as a session's step is [`SessionStep::Wait`].
+    #[hoist_toolbox::boxed]
+    pub async fn wait_for_session_step(&self, id: &JobId) {
+        let step = |tables: &Tables| tables.jobs().get(id).and_then(|job| next_step(tables, job));
+        self.inner.store.wait_for(|tables| (!matches!(step(tables), Some(SessionStep::Wait))).then_some(())).await;
+    }
+
     /// Starts a container that has a copy of its session's files, and removes the one that had them.
     #[hoist_toolbox::boxed]
     pub async fn hand_over_session(&self, id: &JobId, starting: &StartingSession) -> Result<(), ControlError> {
@@ -148,6 +155,7 @@ impl ControlApi {
                 bytes: source.as_ref().map_or(0, |(_, files)| files.bytes),
                 is_measured: false,
                 cleanup_until: sessions::why_over_limit(tx, &job.user).map(|_| cleanup_until),
+                recovered_attempt: None,
             };
             Ok(tx.modify::<Job>(id, |job| {
                 job.status.files = Some(Box::new(files));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
-    spec::{Availability, ClaimOwner, Cluster, Node, NodeDescription, NodeState, Role},
+    spec::{Availability, ClaimOwner, Cluster, FoundSessionFiles, Node, NodeDescription, NodeState, Role},
     wire::{EXPELLED, Inventory, SessionRequest},
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -17,6 +17,7 @@ use crate::{
     jobs::sessions,
     peers,
     placement::inventory::{self, InventoryOccasion},
+    queue::recovered_sessions,
 };
 
 const REJOINED_MESSAGE: &str = "the machine has rejoined as another node";
@@ -32,6 +33,7 @@ pub(crate) struct NodeRegistration {
     pub(super) former_ids: Vec<NodeId>,
     /// `None` for older agents.
     claim_owners: Option<Vec<ClaimOwner>>,
+    session_files: Vec<FoundSessionFiles>,
 }
 
 impl NodeRegistration {
@@ -40,8 +42,18 @@ impl NodeRegistration {
             .map_err(|err| Status::invalid_argument(format!("malformed description of the node: {err}")))?;
         let former_ids = request.former_ids.iter().filter_map(|id| id.parse().ok()).collect();
         let claim_owners = json::from_slice(&request.claim_owners).ok();
+        let session_files = json::from_slice(&request.session_files).unwrap_or_default();
         let (instance, address, inventory) = (request.instance, request.address.parse().ok(), request.inventory);
-        Ok(Self { description, instance, address, inventory, former_ids, claim_owners, disk_age: request.disk_age })
+        Ok(Self {
+            description,
+            instance,
+            address,
+            inventory,
+            former_ids,
+            claim_owners,
+            session_files,
+            disk_age: request.disk_age,
+        })
     }
 
     /// Writes the registration to the node's record and to the records of its volumes and claims.
@@ -71,6 +83,7 @@ impl NodeRegistration {
             take_place_of(tx, node, former)?;
         }
         write_inventory(tx, node, found, InventoryOccasion::Registration)?;
+        self.session_files.iter().try_for_each(|files| recovered_sessions::adopt_if_later(tx, node, files))?;
 
         // Tasks can be placed on the node from this write on, which is before its first report of claims.
         self.claim_owners.map_or(Ok(()), |owners| claims::record::keep_only(tx, node, owners))

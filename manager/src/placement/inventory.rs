@@ -39,6 +39,7 @@ pub(crate) fn record(
 ) -> Result<(), StoreError> {
     let present: BTreeSet<&str> = volumes.iter().map(String::as_str).collect();
     let is_registration = occasion == InventoryOccasion::Registration;
+    note_reported_moves(tx, node, &present)?;
 
     // The scheduler records a volume before the node has created it.
     let is_early = |task: &Task| !is_registration || task.status.state < TaskState::Ready;
@@ -85,6 +86,17 @@ pub(crate) fn record(
             }
             Some(_) => {}
         }
+    }
+    Ok(())
+}
+
+/// Records that a node's list agrees with the result of a move.
+fn note_reported_moves(tx: &mut Tx<'_>, node: &NodeId, present: &BTreeSet<&str>) -> Result<(), StoreError> {
+    let awaited = tx.volumes().iter().filter(|volume| volume.unreported_by.contains(node));
+    let agreeing = awaited.filter(|volume| present.contains(volume.spec.name.as_str()) == volume.nodes.contains(node));
+
+    for id in agreeing.map(|volume| volume.id.clone()).collect::<Vec<_>>() {
+        tx.modify::<ClusterVolume>(&id, |volume| volume.unreported_by.retain(|other| other != node))?;
     }
     Ok(())
 }

@@ -25,6 +25,24 @@ pub(crate) fn move_of<'a>(tables: &'a Tables, name: &str) -> Option<&'a VolumeMo
     tables.automation()?.moves.values().find(|moving| moving.volumes.iter().any(|volume| volume == name))
 }
 
+/// Returns whether the nodes have reported the result of a move. A node's reports arrive in order, so none from before the
+/// move can follow.
+pub(crate) fn is_reported(tables: &Tables, moving: &VolumeMove) -> bool {
+    let has_reported = |node: &NodeId, name: &str| {
+        let is_claimed = claims::on_source(tables, name).iter().any(|record| record.node == *node);
+        match tables.volumes().named(name) {
+            Some(volume) if volume.unreported_by.contains(node) => false,
+            _ if *node == moving.from => !is_claimed,
+            Some(_) => true,
+            // An anonymous volume is known by its claim alone.
+            None => is_claimed,
+        }
+    };
+
+    let mut nodes = [&moving.from, &moving.to].into_iter().filter(|node| tables.nodes().get(node).is_some());
+    nodes.all(|node| moving.volumes.iter().all(|name| has_reported(node, name)))
+}
+
 /// Returns whether tasks that mount a volume have to wait for a move, a backup or a restore.
 pub(crate) fn is_held(tables: &Tables, name: &str) -> bool {
     move_of(tables, name).is_some_and(|moving| moving.phase.holds_tasks())

@@ -363,6 +363,7 @@ pub(crate) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &
         generations: BTreeMap::new(),
         vanished_from: None,
         empty_on: Vec::new(),
+        unreported_by: Vec::new(),
         replaced_on: Vec::new(),
     }
 }

@@ -42,17 +42,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
     let partition = tx.queue().and_then(|queue| queue.spec.partition(job.spec.partition.as_deref()));
     let container = site::container_at_site(partition.unwrap_or(&PartitionSpec::default()), &job.spec);
     let network = shared_network(tx, job, &container, &name)?;
-    let spec = service_spec(job, container, &name, network);
-    let service = Service {
-        id: ServiceId::random(),
-        meta: RecordMeta::default(),
-        spec_hash: hash::spec_hash(&spec),
-        spec,
-        previous: None,
-        update: None,
-        virtual_ips: Vec::new(),
-        mesh: None,
-    };
+    let service = new_service(ServiceId::random(), service_spec(job, container, &name, network));
     let nodes: Vec<&NodeId> = places.iter().map(|place| &place.node).collect();
     let hosts = TaskHosts::new(tx, job, &service.spec.task.container, &name, &nodes);
     let script = job.spec.batch.as_ref().map(|batch| SlurmEnvironment::new(tx, job, batch, &nodes, &hosts));
@@ -109,13 +99,31 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
 
 /// Returns the name of the next attempt's service. Each attempt has a different one, as the last one's containers may
 /// still exist.
-fn service_name(job: &Job) -> String {
+pub(super) fn service_name(job: &Job) -> String {
     let attempt = job.status.attempts + 1;
     let label = job.label().replace('_', "-");
     if attempt > 1 { format!("job-{label}-try{attempt}") } else { format!("job-{label}") }
 }
 
-fn service_spec(
+/// The reverse of [`service_name`].
+pub(super) fn attempt_of(service_name: &str) -> u32 {
+    service_name.rsplit_once("-try").and_then(|(_, number)| number.parse().ok()).unwrap_or(1)
+}
+
+pub(super) fn new_service(id: ServiceId, spec: ServiceSpec) -> Service {
+    Service {
+        id,
+        meta: RecordMeta::default(),
+        spec_hash: hash::spec_hash(&spec),
+        spec,
+        previous: None,
+        update: None,
+        virtual_ips: Vec::new(),
+        mesh: None,
+    }
+}
+
+pub(super) fn service_spec(
     job: &Job,
     mut container: ContainerSpec,
     name: &str,

@@ -10,6 +10,7 @@
 //! - `batch` prepares Slurm's variables and commands for a job's script.
 //! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
 //! - `replicas` keeps a job for each replica of a service with `x-hoist-queue`.
+//! - `recovered_sessions` takes over the containers that sessions got from managers which are lost.
 //! - `expiry` removes jobs after `keep_hours`.
 //! - `run` is the loop.
 
@@ -25,6 +26,7 @@ mod device_tests;
 mod expiry;
 mod hosts;
 mod idle;
+pub(crate) mod recovered_sessions;
 mod recur;
 #[cfg(test)]
 mod replica_tests;

@@ -247,6 +247,9 @@ pub struct ClusterVolume {
     /// The nodes on which it has been created, but has neither files nor a claim.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub empty_on: Vec<NodeId>,
+    /// The nodes whose lists of volumes do not show the result of its last move yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreported_by: Vec<NodeId>,
 }
 
 /// A secret's record. The bytes are encrypted before they reach a disk.

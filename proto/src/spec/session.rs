@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{JobResources, RunAs};
-use crate::id::{NodeId, ServiceId};
+use crate::id::{JobId, NodeId, ServiceId, TaskId};
 
 /// The settings that make a job a session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,20 @@ pub struct SessionFiles {
     pub is_measured: bool,
     /// When the session is stopped unless its owner is below their limit by then.
     pub cleanup_until: Option<Timestamp>,
+    /// The number of the container's attempt, if this record is from before a recovery. A node may then have a later one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_attempt: Option<u32>,
+}
+
+/// A session's container as its node reports it. It has been started, so it has got all files of the one before it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundSessionFiles {
+    pub job: JobId,
+    pub service: ServiceId,
+    pub service_name: String,
+    pub task: TaskId,
+    pub container: String,
+    pub image_id: String,
 }
 
 /// A session as callers see it.

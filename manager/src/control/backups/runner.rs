@@ -319,7 +319,7 @@ fn report_failure(tx: &mut Tx<'_>, job: &BackupJob, why: &str) -> Result<(), Sto
         BackupWork::Check { .. } if job.is_scheduled => {
             reports::note_failure(tx, ReportTopic::Check, &job.subject, why)
         }
-        // Whoever has asked for it gets the error, and nothing is known about the backups.
+        // The caller gets the error, and nothing is known about the backups.
         BackupWork::Restore { .. } | BackupWork::Drill(_) | BackupWork::Check { .. } => Ok(()),
     }
 }

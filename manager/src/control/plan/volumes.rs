@@ -83,6 +83,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     generations: BTreeMap::new(),
                     vanished_from: None,
                     empty_on: Vec::new(),
+                    unreported_by: Vec::new(),
                     replaced_on: Vec::new(),
                 };
                 let id = volume.id.clone();

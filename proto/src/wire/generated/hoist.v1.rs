@@ -248,6 +248,9 @@ pub struct SessionRequest {
     /// 0 if it is not known.
     #[prost(uint64, tag = "9")]
     pub disk_age: u64,
+    /// JSON of the FoundSessionFiles that it has. Empty from older agents.
+    #[prost(bytes = "vec", tag = "10")]
+    pub session_files: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionMessage {
