@@ -3,11 +3,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use hoist_proto::spec::{Automation, Service, UpdateState};
+use hoist_proto::{
+    id::ServiceId,
+    spec::{Automation, Service, UpdateState},
+};
 
 use crate::Leader;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 fn may_need_checkpoint(service: &Service) -> bool {
@@ -16,27 +18,44 @@ fn may_need_checkpoint(service: &Service) -> bool {
 }
 
 pub(crate) async fn run(leader: &Leader) {
-    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut running = FuturesUnordered::new();
+    let mut busy = BTreeSet::new();
     loop {
-        let has_work = async {
-            tokio::select! {
-                () = leader.wait_for(may_need_checkpoint) => {}
-                () = leader.wait_for(|automation: &Automation| !automation.checkpoints.is_empty()) => {}
+        let due = tokio::select! {
+            Some(id) = running.next() => {
+                busy.remove(&id);
+                continue;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            due = wait_for_work(leader, &busy) => due,
         };
-        tokio::select! {
-            Some(id) = running.next() => drop(busy.remove(&id)),
-            () = has_work => {}
-        }
-        for id in leader.control.services_with_checkpoint_work().into_iter().filter(|id| busy.insert(id.clone())) {
-            running.push(async move {
-                if let Err(error) = leader.control.advance_checkpoint(&id, leader).await {
-                    tracing::info!(service = %id, error = hoist_toolbox::chain(&error), "a step of undo_data has failed");
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                id
-            });
-        }
+
+        busy.extend(due.iter().cloned());
+        running.extend(due.into_iter().map(|id| advance(leader, id)));
     }
+}
+
+/// Returns the services that need a step, and are not taking one.
+async fn wait_for_work(leader: &Leader, busy: &BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
+    loop {
+        // These look only at changed records, so that a cluster without such updates pays nothing.
+        tokio::select! {
+            () = leader.wait_for(may_need_checkpoint) => {}
+            () = leader.wait_for(|automation: &Automation| !automation.checkpoints.is_empty()) => {}
+        }
+
+        let ((), mut commits) = leader.control.store().watch(|_| ());
+        let due = &leader.control.services_with_checkpoint_work() - busy;
+        if !due.is_empty() {
+            return due;
+        }
+        commits.next().await;
+    }
+}
+
+async fn advance(leader: &Leader, id: ServiceId) -> ServiceId {
+    if let Err(error) = leader.control.advance_checkpoint(&id, leader).await {
+        tracing::info!(service = %id, error = hoist_toolbox::chain(&error), "a step of undo_data has failed");
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    id
 }

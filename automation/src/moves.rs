@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
-use hoist_api::{copy_pass, take_step};
+use hoist_api::{copy_pass, examine_on, take_step};
 use hoist_manager::control::{CopyPass, VolumeNodes};
 use hoist_proto::{
     clock::is_within,
@@ -66,11 +66,11 @@ async fn carry_out_moves(leader: &Leader) {
 
 impl VolumeNodes for Leader {
     async fn examine(&self, node: &NodeId, volumes: &[String]) -> Result<VolumeFacts, VolumeStepError> {
-        take_step(&self.state, node, VolumeStep::Examine { volumes: volumes.to_vec() }).await
+        examine_on(&self.state, node, volumes.to_vec()).await
     }
 
     async fn step(&self, node: &NodeId, step: VolumeStep) -> Result<(), VolumeStepError> {
-        take_step(&self.state, node, step).await
+        take_step(&self.state, node, step).await.map(drop)
     }
 
     async fn copy(&self, id: &str, moving: &VolumeMove, pass: CopyPass) -> Result<u64, VolumeStepError> {

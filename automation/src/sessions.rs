@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::Leader;
 
-/// The shortest and the longest pause while a node creates or stops a container.
-const WAIT_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// Between two readings, a stop is noticed within this time.
+const MAX_WATCH_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest and the longest time between two readings.
 const SAMPLE_INTERVALS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
@@ -58,13 +58,12 @@ pub(crate) async fn run(leader: &Leader) {
 
 /// Takes the steps of one session until it needs none.
 async fn attend(leader: &Leader, id: &JobId) {
-    let (mut pause, mut watched) = (WAIT_PAUSES.0, None::<IdleWatch>);
+    let mut watched = None::<IdleWatch>;
     loop {
         let done = match leader.control.session_step(id) {
             SessionStep::Rest => return,
             SessionStep::Wait => {
-                sleep(pause).await;
-                pause = pause.mul_f64(1.2).min(WAIT_PAUSES.1);
+                leader.control.wait_for_session_step(id).await;
                 continue;
             }
             SessionStep::Start(starting) => start(leader, id, &starting).await,
@@ -75,7 +74,6 @@ async fn attend(leader: &Leader, id: &JobId) {
                 watch.step(leader, &job, &node, &files).await
             }
         };
-        pause = WAIT_PAUSES.0;
         if let Err(error) = done {
             tracing::debug!(job = %id, %error, "cannot attend to a session now");
             sleep(RETRY_PAUSE).await;
@@ -99,7 +97,7 @@ async fn start(leader: &Leader, id: &JobId, starting: &StartingSession) -> Resul
 }
 
 async fn ask(leader: &Leader, node: &Node, query: SessionQuery) -> Result<SessionReading, ControlError> {
-    hoist_api::query_session(&leader.state, node, query).await.map_err(|error| ControlError::Conflict(error.message))
+    hoist_api::call_node(&leader.state, node, query).await.map_err(|error| ControlError::Conflict(error.to_string()))
 }
 
 /// Returns why the session's owner is above their limit, if they are.
@@ -136,8 +134,7 @@ impl IdleWatch {
         files: &SessionFiles,
     ) -> Result<(), ControlError> {
         if self.next_reading > Instant::now() {
-            // Short pauses, so that a stop is noticed soon.
-            tokio::time::sleep_until(self.next_reading.min(Instant::now() + WAIT_PAUSES.1)).await;
+            tokio::time::sleep_until(self.next_reading.min(Instant::now() + MAX_WATCH_PAUSE)).await;
             return Ok(());
         }
         let limit = job.spec.session.as_ref().and_then(|session| session.idle).unwrap_or(Duration::MAX);

@@ -1,6 +1,6 @@
 //! `/hoist/v1/backup-targets`
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use axum::{
     Json,
@@ -8,14 +8,12 @@ use axum::{
     http::StatusCode,
 };
 use futures_util::future::join_all;
-use hoist_proto::spec::{AddedBackupTarget, BackupTarget, NewBackupTarget, Node, SecretText, VolumeStep};
-use tokio::time::timeout;
+use hoist_proto::spec::{AddedBackupTarget, BackupTarget, NewBackupTarget, Node, SecretText};
 
-use super::volume_steps::take_step;
+use super::{data_calls::HasRestic, node_call::call_node};
 use crate::{ApiState, body::JsonBody, error::ApiError};
 
 const MAX_TARGET_NAME_BYTES: usize = 64;
-const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `GET`: the addresses, by name.
 pub async fn list(With(state): With<ApiState>) -> Result<Json<BTreeMap<String, String>>, ApiError> {
@@ -65,8 +63,8 @@ pub async fn add(
 }
 
 async fn warnings(state: &ApiState, nodes: &[Node], target: &BackupTarget) -> Vec<String> {
-    let asked = nodes.iter().map(|node| timeout(NODE_TIMEOUT, take_step(state, &node.id, VolumeStep::HasRestic)));
-    let lacking = nodes.iter().zip(join_all(asked).await).filter(|(_, answer)| matches!(answer, Ok(Ok(false))));
+    let asked = nodes.iter().map(|node| call_node(state, node, HasRestic));
+    let lacking = nodes.iter().zip(join_all(asked).await).filter(|(_, answer)| matches!(answer, Ok(false)));
 
     let mut warnings: Vec<String> =
         lacking.map(|(node, _)| format!("restic is not installed on node {}", node.display_name())).collect();

@@ -24,7 +24,7 @@ use crate::{
 
 impl BackupNodes for ApiState {
     async fn send(&self, node: &NodeId, step: VolumeStep) -> Result<serde_json::Value, VolumeStepError> {
-        Box::pin(take_step(self, node, step)).await
+        take_step(self, node, step).await
     }
 }
 

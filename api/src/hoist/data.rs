@@ -1,6 +1,6 @@
 //! The data of services: where it is, and the orders that give it up.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use axum::{
     Json,
@@ -13,18 +13,17 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         Claim, ClaimHolders, DataFinding, DataKind, DataState, DataSummary, DeletionCause, ForgetRequest, Node,
-        NodeData, NodeState, PlannedMounts, ProjectEvent, VolumeStep, VolumeStepError,
+        NodeData, NodeState, PlannedMounts, ProjectEvent,
     },
 };
 use hoist_toolbox::{blocking, chain};
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::Sender;
 
-use super::{node_reports::is_own, volume_steps::take_step};
+use super::{
+    data_calls::{FindMissingData, ForgetData, MeasureData, ReleaseAnonymous},
+    node_call::{call_node, is_own},
+};
 use crate::{ApiState, body::JsonBody, error::ApiError, params::QueryParams};
-
-/// A node whose disk hangs must not keep the others from being heard.
-const NODE_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the nodes that can be asked about their claims and their trash.
 pub(super) fn reachable_nodes(state: &ApiState) -> Result<Vec<Node>, ApiError> {
@@ -33,16 +32,6 @@ pub(super) fn reachable_nodes(state: &ApiState) -> Result<Vec<Node>, ApiError> {
         is_own(state, node) || node.status.state == NodeState::Ready && node.description.protocol >= Protocol::CLAIMS
     });
     Ok(nodes)
-}
-
-pub(super) async fn ask_node<T: DeserializeOwned>(
-    state: &ApiState,
-    node: &Node,
-    step: VolumeStep,
-) -> Result<T, VolumeStepError> {
-    let answer = tokio::time::timeout(NODE_ANSWER_TIMEOUT, take_step(state, &node.id, step)).await;
-    let why = || format!("it has not answered within {} seconds", NODE_ANSWER_TIMEOUT.as_secs());
-    answer.unwrap_or_else(|_| Err(VolumeStepError::NoAnswer { node: node.display_name().to_owned(), why: why() }))
 }
 
 /// `GET /hoist/v1/projects/{name}/data`
@@ -73,8 +62,8 @@ pub async fn measure_data(state: &ApiState, all: &mut [DataSummary]) {
 
     let nodes = reachable_nodes(state).unwrap_or_default();
     let requests = nodes.iter().filter_map(|node| {
-        let step = VolumeStep::MeasureData { sources: sources.remove(&node.id)? };
-        Some(async move { (&node.id, ask_node::<BTreeMap<String, DataFinding>>(state, node, step).await) })
+        let step = MeasureData { sources: sources.remove(&node.id)? };
+        Some(async move { (&node.id, call_node(state, node, step).await) })
     });
     let answers: BTreeMap<_, _> = join_all(requests.collect::<Vec<_>>()).await.into_iter().collect();
 
@@ -91,13 +80,13 @@ pub async fn measure_data(state: &ApiState, all: &mut [DataSummary]) {
 #[hoist_toolbox::boxed]
 pub async fn find_missing_data(state: &ApiState, node: &NodeId, containers: Vec<PlannedMounts>) -> Option<String> {
     let node = state.member.control()?.node(node.as_str()).ok()?;
-    ask_node(state, &node, VolumeStep::FindMissingData { containers }).await.unwrap_or_else(|error| {
+    call_node(state, &node, FindMissingData { containers }).await.unwrap_or_else(|error| {
         tracing::info!(error = chain(&error), "cannot check the data of services before they are replaced");
         None
     })
 }
 
-/// Takes [`VolumeStep::FindMissingData`] on this node.
+/// Takes [`FindMissingData`] on this node.
 pub(super) async fn find_missing_here(state: &ApiState, containers: Vec<PlannedMounts>) -> Option<String> {
     for planned in containers {
         if let Err(error) = state.engine.check_planned_mounts(planned).await {
@@ -139,8 +128,8 @@ pub async fn forget(
 
     let mut nodes = reachable_nodes(&state)?;
     nodes.retain(|other| node.as_ref().is_none_or(|node| other.id == *node));
-    let step = VolumeStep::ForgetData { source: source.clone(), even_if_present: node.is_some() };
-    let answers = join_all(nodes.iter().map(|node| ask_node::<bool>(&state, node, step.clone()))).await;
+    let step = || ForgetData { source: source.clone(), even_if_present: node.is_some() };
+    let answers = join_all(nodes.iter().map(|node| call_node(&state, node, step()))).await;
 
     let was_lost = control.forget_lost_data(source, node.as_ref()).await?;
     if was_lost || answers.iter().any(|answer| matches!(answer, Ok(true))) {
@@ -171,7 +160,7 @@ fn why_not_forgotten(source: &str, claimed: &[DataSummary]) -> ApiError {
     })
 }
 
-/// Takes [`VolumeStep::ForgetData`] on this node.
+/// Takes [`ForgetData`] on this node.
 pub(super) async fn forget_here(state: &ApiState, source: String, even_if_present: bool) -> bool {
     let volumes = state.engine.volumes().clone();
     let ended = blocking(move || {
@@ -210,8 +199,8 @@ pub(super) async fn release_anonymous_volumes(
     let nodes = reachable_nodes(state).unwrap_or_default();
     let requests = nodes.iter().filter_map(|node| {
         let services = abandoned.remove(&node.id)?;
-        let step = VolumeStep::ReleaseAnonymous { services, deletes, needs_confirmation: deletes };
-        Some(ask_node::<()>(state, node, step))
+        let step = ReleaseAnonymous { services, deletes, needs_confirmation: deletes };
+        Some(call_node(state, node, step))
     });
     let answers = join_all(requests.collect::<Vec<_>>()).await;
 
@@ -235,7 +224,7 @@ pub(super) async fn confirm_deletion(state: &ApiState, services: &[ServiceId]) -
     Ok(())
 }
 
-/// Takes [`VolumeStep::ReleaseAnonymous`] on this node.
+/// Takes [`ReleaseAnonymous`] on this node.
 pub(super) async fn release_here(state: &ApiState, services: Vec<ServiceId>, deletes: bool) {
     let volumes = state.engine.volumes().clone();
     let mut claims = volumes.claims();

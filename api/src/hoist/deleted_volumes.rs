@@ -9,12 +9,13 @@ use axum::{
 use futures_util::future::join_all;
 use hoist_engine::{EventActor, NewVolume};
 use hoist_manager::control::ControlApi;
-use hoist_proto::spec::{DeletedVolume, DeletedVolumeList, DeletionCause, Node, VolumeStep};
+use hoist_proto::spec::{DeletedVolume, DeletedVolumeList, DeletionCause, Node};
 use hoist_toolbox::{blocking, chain};
 
 use super::{
-    data::{ask_node, reachable_nodes},
-    node_reports::is_own,
+    data::reachable_nodes,
+    data_calls::{ListDeleted, Undelete},
+    node_call::{call_node, is_own},
 };
 use crate::{
     ApiState, docker::volumes::with_volumes, dto::volume::VolumeList, error::ApiError, params::QueryParams,
@@ -26,7 +27,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// The copies that one `down --volumes` has deleted on several nodes are at most this far apart.
 const ONE_DELETION_SECONDS: i64 = 60;
-const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps this node's trash within its limits, until the daemon stops.
@@ -59,7 +59,7 @@ struct ClusterTrash {
 impl ClusterTrash {
     async fn read(state: &ApiState, control: &ControlApi) -> Result<Self, ApiError> {
         let nodes = reachable_nodes(state)?;
-        let answers = nodes.iter().map(|node| ask_node::<Vec<DeletedVolume>>(state, node, VolumeStep::ListDeleted));
+        let answers = nodes.iter().map(|node| call_node(state, node, ListDeleted));
         let answers = join_all(answers).await;
 
         let mut absent = control.nodes();
@@ -139,14 +139,14 @@ pub async fn undelete(
 
     // An `up` that follows at once has to know where the data is.
     for (node, volume) in copies.into_iter().rev() {
-        let step = VolumeStep::Undelete { id: volume.id, new_name: new_name.clone() };
-        ask_node::<String>(&state, &node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
+        let step = Undelete { id: volume.id, new_name: new_name.clone() };
+        call_node(&state, &node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
         if !is_anonymous {
             control.note_undeleted_volume(&name, &node.id).await?;
         }
     }
     if is_anonymous {
-        let _ = tokio::time::timeout(CLAIM_TIMEOUT, wait_for_claim(&control, &name)).await;
+        let _ = tokio::time::timeout(CLAIM_TIMEOUT, control.wait_for_claim(&name)).await;
     }
     Ok(Json(name))
 }
@@ -175,12 +175,6 @@ async fn undelete_on_worker(state: &ApiState, wanted: String, new_name: Option<S
         state.engine.check_new_volume(name, NewVolume::Filled).await?;
     }
     undelete_here(state, wanted, new_name).await
-}
-
-async fn wait_for_claim(control: &ControlApi, volume: &str) {
-    while control.data_named(volume).is_empty() {
-        tokio::time::sleep(CLAIM_POLL_INTERVAL).await;
-    }
 }
 
 pub(super) async fn undelete_here(

@@ -1,11 +1,11 @@
 //! `/hoist/v1/images`: brings images to nodes before tasks need them, and shows the downloads in progress.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, Request, State as With},
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
@@ -13,16 +13,19 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use hoist_image::{ArrivingBlob, PullOptions, PullPolicy, Reference};
 use hoist_proto::spec::{
     Constraint, ImageDelivery, ImageDistribution, ImageFetch, LayerTransfer, Node, RegistryAuth, TaskImage, TaskState,
+    VolumeStepError,
 };
-use hoist_toolbox::chain;
 
-use super::node_reports::is_own;
+use super::node_call::{NodeCall, call_node};
 use crate::{
     ApiState,
     body::JsonBody,
     client_identity::ClientIdentity,
     error::ApiError,
-    proxy::{fetch, origin_node},
+    proxy::{
+        fetch::{self, NodeRequestError},
+        origin_node,
+    },
 };
 
 fn invalid(error: impl std::fmt::Display) -> ApiError {
@@ -63,19 +66,29 @@ pub async fn fetch(
     Ok(Json(state.engine.pull_for_task(&reference, options, Arc::new(())).await?.id.to_string()))
 }
 
+impl NodeCall for ImageFetch {
+    type Answer = String;
+    const TIMEOUT: Option<Duration> = None;
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        fetch::post_request("/hoist/v1/images/fetch", &self)
+    }
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        Ok(fetch(With(state.clone()), JsonBody(self)).await?.0)
+    }
+}
+
 /// Makes any node fetch an image.
 ///
 /// # Errors
 /// Returns the reason for users.
 #[hoist_toolbox::boxed]
 pub async fn fetch_on(state: &ApiState, node: &Node, request: ImageFetch) -> Result<(), String> {
-    if is_own(state, node) {
-        return fetch(With(state.clone()), JsonBody(request)).await.map(drop).map_err(|error| error.to_string());
+    match call_node(state, node, request).await {
+        Ok(_) => Ok(()),
+        Err(VolumeStepError::Refused { why, .. } | VolumeStepError::NoAnswer { why, .. }) => Err(why),
     }
-    fetch::post::<String>(state, node, "/hoist/v1/images/fetch", &request)
-        .await
-        .map(drop)
-        .map_err(|error| chain(&error))
 }
 
 /// Adds to an image the address of the node that has it.
@@ -129,6 +142,21 @@ pub async fn transfers(With(state): With<ApiState>) -> Json<Vec<LayerTransfer>> 
     Json(state.engine.images().arriving_blobs().into_iter().map(transfer).collect())
 }
 
+struct ListTransfers;
+
+impl NodeCall for ListTransfers {
+    type Answer = Vec<LayerTransfer>;
+    const TIMEOUT: Option<Duration> = Some(fetch::NODE_REQUEST_TIMEOUT);
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        fetch::get_request("/hoist/v1/images/transfers")
+    }
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        Ok(transfers(With(state.clone())).await.0)
+    }
+}
+
 /// `GET /hoist/v1/jobs/{name}/transfers`: the downloads that a job's tasks wait for, with the names of their nodes.
 pub async fn job_transfers(
     With(state): With<ApiState>,
@@ -142,10 +170,7 @@ pub async fn job_transfers(
     tasks.dedup_by(|a, b| a.node == b.node);
     let of_tasks = tasks.iter().map(async |task| {
         let node = control.node(task.node.as_ref()?.as_str()).ok()?;
-        let mut all = match is_own(&state, &node) {
-            true => transfers(With(state.clone())).await.0,
-            false => fetch::json(&state, &node, "/hoist/v1/images/transfers").await.ok()?,
-        };
+        let mut all = call_node(&state, &node, ListTransfers).await.ok()?;
         let image = Reference::parse(&task.spec.container.image).ok()?.with_default_tag().familiar();
         all.retain(|transfer| transfer.image == image);
         for source in all.iter_mut().filter_map(|transfer| transfer.source.as_mut()) {

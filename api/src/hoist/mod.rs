@@ -11,6 +11,7 @@
 //! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
 //! - [`logs`]: finds lines in the logs of containers.
 //! - [`network`]: problems on this machine that keep containers from the network.
+//! - [`node_call`]: asks any node. `data_calls`: the requests about its data.
 //! - [`node_reports`]: the condition and the load of a node.
 //! - [`notifications`]: the channels to which problems are sent.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
@@ -27,6 +28,7 @@ pub mod build;
 pub mod connect;
 pub mod dashboard;
 pub mod data;
+mod data_calls;
 pub mod deleted_paths;
 pub mod deleted_volumes;
 pub mod devices;
@@ -37,6 +39,7 @@ pub mod job_images;
 pub mod jobs;
 pub mod logs;
 pub mod network;
+pub mod node_call;
 pub mod node_reports;
 pub mod node_sessions;
 pub mod node_usage;

@@ -2,12 +2,21 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::{Json, extract::State as With};
+use axum::{
+    Json,
+    extract::{Request, State as With},
+};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hoist_proto::spec::{CpuReading, Node, NodeCondition};
 
-use crate::{ApiState, body::JsonBody, error::ApiError, proxy::fetch};
+use super::node_call::{NodeCall, call_node};
+use crate::{
+    ApiState,
+    body::JsonBody,
+    error::ApiError,
+    proxy::fetch::{self, NodeRequestError},
+};
 
 /// A reading that takes longer is outdated.
 const CPU_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,27 +41,48 @@ pub async fn cpu(
     Json(join_all(ids.into_iter().map(read)).await.into_iter().flatten().collect())
 }
 
-pub(super) fn is_own(state: &ApiState, node: &Node) -> bool {
-    state.member.node().as_ref() == Some(&node.id)
+struct ReadCondition;
+
+impl NodeCall for ReadCondition {
+    type Answer = NodeCondition;
+    const TIMEOUT: Option<Duration> = Some(fetch::NODE_REQUEST_TIMEOUT);
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        fetch::get_request("/hoist/v1/node/condition")
+    }
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        Ok(condition(With(state.clone())).await.0)
+    }
+}
+
+struct ReadCpu {
+    containers: Vec<String>,
+}
+
+impl NodeCall for ReadCpu {
+    type Answer = BTreeMap<String, CpuReading>;
+    const TIMEOUT: Option<Duration> = Some(CPU_REQUEST_TIMEOUT);
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        fetch::post_request("/hoist/v1/node/cpu", &self.containers)
+    }
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        Ok(cpu(With(state.clone()), JsonBody(self.containers)).await.0)
+    }
 }
 
 /// Returns the condition of any node, if it answers.
 #[hoist_toolbox::boxed]
 pub async fn condition_of(state: &ApiState, node: &Node) -> Option<NodeCondition> {
-    if is_own(state, node) {
-        return Some(condition(With(state.clone())).await.0);
-    }
-    fetch::json(state, node, "/hoist/v1/node/condition").await.ok()
+    call_node(state, node, ReadCondition).await.ok()
 }
 
 /// Returns the CPU time of containers on any node; nothing if it does not answer.
 #[hoist_toolbox::boxed]
-pub async fn cpu_of(state: &ApiState, node: &Node, ids: Vec<String>) -> BTreeMap<String, CpuReading> {
-    if is_own(state, node) {
-        return cpu(With(state.clone()), JsonBody(ids)).await.0;
-    }
-    let asked = tokio::time::timeout(CPU_REQUEST_TIMEOUT, fetch::post(state, node, "/hoist/v1/node/cpu", &ids));
-    asked.await.ok().and_then(Result::ok).unwrap_or_default()
+pub async fn cpu_of(state: &ApiState, node: &Node, containers: Vec<String>) -> BTreeMap<String, CpuReading> {
+    call_node(state, node, ReadCpu { containers }).await.unwrap_or_default()
 }
 
 /// Returns another node's answer to a `GET`.

@@ -13,10 +13,17 @@ use hoist_proto::spec::{Node, SessionActivity, SessionQuery, SessionReading, Ses
 use tokio_util::io::SyncIoBridge;
 
 use super::{
-    node_reports::is_own,
+    node_call::{NodeCall, is_own, lost},
     volume_steps::{body_of, failure},
 };
-use crate::{ApiState, body::JsonBody, docker::images::reader, error::ApiError, params::QueryParams, proxy::fetch};
+use crate::{
+    ApiState,
+    body::JsonBody,
+    docker::images::reader,
+    error::ApiError,
+    params::QueryParams,
+    proxy::fetch::{self, NodeRequestError},
+};
 
 const QUERY_PATH: &str = "/hoist/v1/node/sessions";
 /// Enough to measure millions of files.
@@ -79,21 +86,21 @@ async fn replace_files(state: &ApiState, id: &str, layer: Body) -> Result<(), Ap
     Ok(state.engine.replace_files(id, SyncIoBridge::new(reader(layer))).await?)
 }
 
-fn unavailable(node: &Node, why: fetch::NodeRequestError) -> ApiError {
+fn unavailable(node: &Node, why: NodeRequestError) -> ApiError {
     ApiError::unavailable(format!("node {}: {why}", node.display_name()))
 }
 
-/// Sends a query to any node.
-///
-/// # Errors
-/// Says why there is no answer.
-#[hoist_toolbox::boxed]
-pub async fn query_session(state: &ApiState, node: &Node, asked: SessionQuery) -> Result<SessionReading, ApiError> {
-    if is_own(state, node) {
-        return Ok(query(With(state.clone()), JsonBody(asked)).await?.0);
+impl NodeCall for SessionQuery {
+    type Answer = SessionReading;
+    const TIMEOUT: Option<Duration> = Some(QUERY_TIMEOUT);
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        fetch::post_request(QUERY_PATH, &self)
     }
-    let answer = tokio::time::timeout(QUERY_TIMEOUT, fetch::post(state, node, QUERY_PATH, &asked)).await;
-    answer.unwrap_or(Err(fetch::NodeRequestError::Timeout)).map_err(|why| unavailable(node, why))
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        Ok(query(With(state.clone()), JsonBody(self)).await?.0)
+    }
 }
 
 /// Copies the files of a stopped container into a new one, on any nodes. The source is not changed.
@@ -102,6 +109,15 @@ pub async fn query_session(state: &ApiState, node: &Node, asked: SessionQuery) -
 /// Says which node has failed, and why.
 #[hoist_toolbox::boxed]
 pub async fn copy_session_files(state: &ApiState, from: (&Node, &str), to: (&Node, &str)) -> Result<(), ApiError> {
+    let loss = tokio::select! {
+        copied = copy_files(state, from, to) => return copied,
+        loss = lost(state, from.0) => loss,
+        loss = lost(state, to.0) => loss,
+    };
+    Err(ApiError::unavailable(loss.to_string()))
+}
+
+async fn copy_files(state: &ApiState, from: (&Node, &str), to: (&Node, &str)) -> Result<(), ApiError> {
     let ((source, old), (target, new)) = (from, to);
     let (layer, query) = if is_own(state, source) {
         (send_files(With(state.clone()), Path(old.to_owned())).await?, String::new())

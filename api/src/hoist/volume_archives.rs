@@ -18,7 +18,7 @@ use hoist_volume::CopyProgress;
 use tokio_util::io::SyncIoBridge;
 
 use super::{
-    node_reports::is_own,
+    node_call::is_own,
     volume_steps::{body_of, failure},
 };
 use crate::{ApiState, docker::images::reader, error::ApiError};

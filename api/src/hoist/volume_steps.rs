@@ -4,6 +4,7 @@ use std::{
     collections::HashMap,
     io::{self, BufReader, BufWriter},
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use axum::{
@@ -16,15 +17,18 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hoist_proto::{
     id::NodeId,
     label,
-    spec::{Node, NodeState, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
+    spec::{Node, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
 };
-use hoist_store::Tables;
-use hoist_toolbox::{chain, json};
-use serde::{Serialize, de::DeserializeOwned};
+use hoist_toolbox::chain;
+use hoist_volume::VolumeStore;
+use serde::Serialize;
 use serde_json::Value;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 
-use super::{data, deleted_volumes, node_reports::is_own};
+use super::{
+    data_calls::{FindMissingData, ForgetData, HasRestic, ListDeleted, MeasureData, ReleaseAnonymous, Undelete},
+    node_call::{NodeCall, call_node, is_own, lost, refused_here, removed, request_failed},
+};
 use crate::{
     ApiState,
     body::JsonBody,
@@ -65,19 +69,6 @@ pub(super) fn failure(error: impl std::error::Error + 'static) -> ApiError {
     ApiError::internal(chain(&error))
 }
 
-fn request_failed(node: &Node, error: &NodeRequestError) -> VolumeStepError {
-    let (node, why) = (node.display_name().to_owned(), chain(error));
-    if matches!(error, NodeRequestError::Refused(_)) {
-        VolumeStepError::Refused { node, why }
-    } else {
-        VolumeStepError::NoAnswer { node, why }
-    }
-}
-
-fn refused_here(node: &Node, error: ApiError) -> VolumeStepError {
-    VolumeStepError::Refused { node: node.display_name().to_owned(), why: error.message }
-}
-
 /// `POST /hoist/v1/volumes/step`
 pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeStep>) -> Result<Json<Value>, ApiError> {
     fn value(result: impl Serialize) -> Json<Value> {
@@ -86,7 +77,7 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
     Ok(match step {
         VolumeStep::Examine { volumes } => value(examine(&state, volumes).await?),
         VolumeStep::CheckRoom { volumes, bytes } => {
-            let check = move |store: &hoist_volume::VolumeStore| {
+            let check = move |store: &VolumeStore| {
                 volumes.iter().try_for_each(|name| store.check_can_arrive(name))?;
                 store.check_space(&volumes.join(", "), bytes)
             };
@@ -125,26 +116,20 @@ pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeSt
             .map_err(failure)?,
         VolumeStep::Progress { .. } => Json::default(),
         VolumeStep::BackupJob(request) => Json(state.backups.take(*request).await.map_err(failure)?),
-        VolumeStep::HasRestic => value(hoist_backup::is_installed().await),
-        VolumeStep::MeasureData { sources } => {
-            with_volumes(&state, move |store| Ok(store.measure_claimed(&sources))).await.map(value)?
-        }
-        VolumeStep::FindMissingData { containers } => value(data::find_missing_here(&state, containers).await),
-        VolumeStep::ForgetData { source, even_if_present } => {
-            value(data::forget_here(&state, source, even_if_present).await)
-        }
-        VolumeStep::ReleaseAnonymous { services, deletes, needs_confirmation } => {
-            if needs_confirmation {
-                data::confirm_deletion(&state, &services).await?;
-            }
-            data::release_here(&state, services, deletes).await;
-            Json::default()
-        }
         VolumeStep::SetAside { volume, new_name } => {
             with_volumes(&state, move |store| store.set_aside(&volume, &new_name)).await.map(value)?
         }
-        VolumeStep::ListDeleted => with_volumes(&state, |store| Ok(store.deleted())).await.map(value)?,
-        VolumeStep::Undelete { id, new_name } => value(deleted_volumes::undelete_here(&state, id, new_name).await?),
+        VolumeStep::MeasureData { sources } => MeasureData { sources }.answer(&state).await.map(value)?,
+        VolumeStep::FindMissingData { containers } => FindMissingData { containers }.answer(&state).await.map(value)?,
+        VolumeStep::ForgetData { source, even_if_present } => {
+            ForgetData { source, even_if_present }.answer(&state).await.map(value)?
+        }
+        VolumeStep::ReleaseAnonymous { services, deletes, needs_confirmation } => {
+            ReleaseAnonymous { services, deletes, needs_confirmation }.answer(&state).await.map(value)?
+        }
+        VolumeStep::ListDeleted => ListDeleted.answer(&state).await.map(value)?,
+        VolumeStep::Undelete { id, new_name } => Undelete { id, new_name }.answer(&state).await.map(value)?,
+        VolumeStep::HasRestic => HasRestic.answer(&state).await.map(value)?,
     })
 }
 
@@ -219,42 +204,53 @@ fn find_node(state: &ApiState, id: &NodeId) -> Result<Node, VolumeStepError> {
     let Some(control) = state.member.control() else {
         return Err(VolumeStepError::NoAnswer { node, why: "this manager is stopping".into() });
     };
-    control
-        .node(id.as_str())
-        .map_err(|_| VolumeStepError::Refused { node, why: "it is no longer in the cluster".into() })
+    control.node(id.as_str()).map_err(|_| removed(&node))
 }
 
-/// Returns when a node is down or gone, because a request to it would wait for a long time.
-async fn lost(state: &ApiState, node: &Node) -> VolumeStepError {
-    let is_other = !is_own(state, node);
-    let is_lost = |tables: &Tables| {
-        tables.nodes().get(&node.id).is_none_or(|now| is_other && now.status.state == NodeState::Down)
-    };
-    if let Some(control) = state.member.control() {
-        control.store().wait_for(|tables| is_lost(tables).then_some(())).await;
+impl NodeCall for VolumeStep {
+    type Answer = Value;
+    const TIMEOUT: Option<Duration> = None;
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        fetch::post_request("/hoist/v1/volumes/step", &self)
     }
-    find_node(state, &node.id).err().unwrap_or_else(|| request_failed(node, &NodeRequestError::NotReady))
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        Ok(step(With(state.clone()), JsonBody(self)).await?.0)
+    }
 }
 
-/// Makes any node take a step.
+struct Examine {
+    volumes: Vec<String>,
+}
+
+impl NodeCall for Examine {
+    type Answer = VolumeFacts;
+    const TIMEOUT: Option<Duration> = None;
+
+    fn into_request(self) -> Result<Request, NodeRequestError> {
+        VolumeStep::Examine { volumes: self.volumes }.into_request()
+    }
+
+    async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
+        examine(state, self.volumes).await
+    }
+}
+
+/// Makes any node take a step that has no result, or one of a backup, whose call knows the type of its result.
 ///
 /// # Errors
 /// Fails if the node refuses, or goes down meanwhile.
-pub async fn take_step<T: DeserializeOwned>(
-    state: &ApiState,
-    node: &NodeId,
-    wanted: VolumeStep,
-) -> Result<T, VolumeStepError> {
-    let node = find_node(state, node)?;
-    if is_own(state, &node) {
-        let Json(result) =
-            Box::pin(step(With(state.clone()), JsonBody(wanted))).await.map_err(|error| refused_here(&node, error))?;
-        return json::from_value(&result).map_err(|error| request_failed(&node, &error.into()));
-    }
-    tokio::select! {
-        answer = fetch::post(state, &node, "/hoist/v1/volumes/step", &wanted) => answer.map_err(|error| request_failed(&node, &error)),
-        error = lost(state, &node) => Err(error),
-    }
+pub async fn take_step(state: &ApiState, node: &NodeId, step: VolumeStep) -> Result<Value, VolumeStepError> {
+    call_node(state, &find_node(state, node)?, step).await
+}
+
+/// Returns what a move has to know about volumes on any node.
+///
+/// # Errors
+/// The same errors as [`take_step`].
+pub async fn examine_on(state: &ApiState, node: &NodeId, volumes: Vec<String>) -> Result<VolumeFacts, VolumeStepError> {
+    call_node(state, &find_node(state, node)?, Examine { volumes }).await
 }
 
 /// Copies a pass of a move from one node to another, through this one: workers may not ask each other for files. `count`

@@ -19,7 +19,7 @@ use crate::ApiState;
 use crate::error::ApiError;
 
 /// How long a node may take to respond before it is reported as unresponsive.
-const NODE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub const NODE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a node's answer.
 const MAX_NODE_RESPONSE_BYTES: usize = 16 << 20;
 
@@ -46,32 +46,39 @@ pub async fn bytes(state: &ApiState, node: &Node, path: &str) -> Result<Bytes, N
 /// # Errors
 /// The same errors as [`json`].
 pub async fn open(state: &ApiState, node: &Node, path: &str) -> Result<Response, NodeRequestError> {
-    let answer = send(state, node, Request::builder().uri(path).body(Body::empty())?).await?;
+    let answer = send(state, node, get_request(path)?).await?;
     match answer.status() {
         StatusCode::OK => Ok(answer),
         other => Err(NodeRequestError::Status(other)),
     }
 }
 
-/// Sends JSON to a node, and waits for its answer however long that takes.
+pub fn get_request(path: &str) -> Result<Request, NodeRequestError> {
+    Ok(Request::get(path).body(Body::empty())?)
+}
+
+pub fn post_request(path: &str, body: &impl Serialize) -> Result<Request, NodeRequestError> {
+    let request = Request::post(path).header(header::CONTENT_TYPE, "application/json");
+    Ok(request.body(serde_json::to_vec(body)?.into())?)
+}
+
+/// Waits for a node's answer however long that takes.
 ///
 /// # Errors
 /// The same errors as [`json`], or the node's own.
-pub async fn post<T: DeserializeOwned>(
+pub async fn answer<T: DeserializeOwned>(
     state: &ApiState,
     node: &Node,
-    path: &str,
-    body: &impl Serialize,
+    request: Request,
 ) -> Result<T, NodeRequestError> {
-    let request = Request::post(path).header(header::CONTENT_TYPE, "application/json");
-    let answer = exchange(state, node, request.body(serde_json::to_vec(body)?.into())?).await?;
+    let answer = exchange(state, node, request).await?;
     Ok(json::from_slice(&axum::body::to_bytes(answer, MAX_NODE_RESPONSE_BYTES).await?)?)
 }
 
 /// Sends any request to a node, and returns the body of a successful response.
 ///
 /// # Errors
-/// The same errors as [`post`].
+/// The same errors as [`answer`].
 pub async fn exchange(state: &ApiState, node: &Node, request: Request) -> Result<Body, NodeRequestError> {
     let (head, body) = send(state, node, request).await?.into_parts();
     if head.status.is_success() {
