@@ -38,6 +38,8 @@ enum Copies {
 struct Session {
     copies: Copies,
     downloads: Vec<String>,
+    /// The ids of the snapshots that were downloaded for a drill.
+    scratch: Vec<String>,
     has_ended: bool,
 }
 
@@ -59,6 +61,8 @@ pub(crate) struct SimulatedBackups {
     moments: BTreeMap<String, (Instant, Instant)>,
     /// The sessions that have replaced files, each with its node.
     pub(crate) installed: BTreeSet<(String, NodeId)>,
+    /// The ids of the snapshots on which a service has started.
+    pub(crate) proven: BTreeSet<String>,
     pub(crate) uploads: usize,
     pub(crate) removals: usize,
 }
@@ -93,7 +97,15 @@ impl SimulatedBackups {
             (BackupStep::ForgetSnapshots(call), _) => self.forget(&call.ids)?,
 
             (BackupStep::DownloadSnapshot(call), _) if self.snapshots.iter().any(|kept| kept.id == call.snapshot) => {
-                session.downloads.extend(call.destination.map(|destination| destination.source));
+                match call.destination {
+                    Some(destination) => session.downloads.push(destination.source),
+                    None => session.scratch.push(call.snapshot),
+                }
+            }
+            (BackupStep::RunDrill(call), _)
+                if call.mounts.iter().all(|mount| session.scratch.contains(&mount.snapshot)) =>
+            {
+                return Ok(RunDrill::encode(self.drill(call.mounts)));
             }
             (BackupStep::InstallDownloads(call), _)
                 if call.count == session.downloads.len() || self.installed.contains(&installation) =>
@@ -107,6 +119,16 @@ impl SimulatedBackups {
             _ => return Err(StepFailure::Refused("what the step needs is gone")),
         }
         Ok(Value::Null)
+    }
+
+    /// No service starts on every tenth snapshot.
+    fn drill(&mut self, mounts: Vec<DrillMount>) -> DrillOutcome {
+        if mounts.iter().any(|mount| mount.snapshot.ends_with('0')) {
+            return DrillOutcome::Failed { why: "the service has exited".into() };
+        }
+
+        self.proven.extend(mounts.into_iter().map(|mount| mount.snapshot));
+        DrillOutcome::Passed { output: String::new() }
     }
 
     fn upload(&mut self, mut note: SnapshotNote, from: Instant, until: Instant) -> Result<String, StepFailure> {

@@ -1,4 +1,4 @@
-//! Backups and restores. The managers' side is the real one; requests get lost or hang, and users give up or cancel.
+//! Backups, restores and drills. The managers' side is the real one; requests get lost or hang, and users give up or cancel.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -6,7 +6,7 @@ use hoist_manager::control::{BackupNodes, BackupOptions, ControlApi, ControlErro
 use hoist_proto::{
     id::NodeId,
     spec::{
-        BackupPhase, BackupPolicy, BackupTarget, RestoreOptions, SecretText, VolumeStep, VolumeStepError,
+        BackupPhase, BackupPolicy, BackupTarget, DrillPolicy, RestoreOptions, SecretText, VolumeStep, VolumeStepError,
         backup_step::BackupStep,
     },
 };
@@ -113,9 +113,10 @@ pub(crate) async fn run_client(world: Rc<SimulatedCluster>, host: HostIndex) {
         let nodes = ReachedNodes { world: &world, manager: some_manager(&world) };
 
         let request = async |ManagerHandles { control, .. }| {
-            let jobs = match world.chance.below(8) {
+            let jobs = match world.chance.below(10) {
                 0 => return control.cancel_backup_jobs(service).await,
                 1..=3 => control.request_restore(&nodes, service, RestoreOptions::default()).await?,
+                4 => control.request_drill(service, DrillPolicy::default()).await?,
                 _ => control.request_backup(service, None, BackupOptions::default()).await?,
             };
             let _ = tokio::time::timeout(world.chance.millis(0, 1_500), jobs.ended()).await;
@@ -125,13 +126,18 @@ pub(crate) async fn run_client(world: Rc<SimulatedCluster>, host: HostIndex) {
     }
 }
 
-/// Checks that all jobs have ended, and that each restore says whether it has replaced anything.
+/// Checks that all jobs have ended, that no drill claims too much, and that each restore says whether it has replaced anything.
 pub(crate) fn check_jobs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
     if let Some(job) = tables.open_backup_jobs().next() {
         return Err(format!("a backup job is not finished: {job:?}"));
     }
 
     let backups = world.backups.borrow();
+    let mut drills = tables.backup_reports().iter().flat_map(|report| &report.drills);
+    if let Some((id, _)) = drills.find(|(id, has_passed)| *has_passed && !backups.proven.contains(id)) {
+        return Err(format!("backup {id} has passed a drill, but no service has started on it"));
+    }
+
     for job in tables.backup_jobs().iter().filter(|job| !job.restored_parts().is_empty()) {
         let has_replaced = |node: &NodeId| {
             backups.installed.iter().any(|(session, place)| session.starts_with(job.id.as_str()) && place == node)

@@ -85,6 +85,7 @@ pub struct SimulationCounts {
     pub moves: usize,
     /// How often a node replaced files by those of a backup.
     pub restores: usize,
+    pub drilled_backups: usize,
     pub removed_backups: usize,
     /// Writes to the log.
     pub writes: u64,
@@ -102,6 +103,7 @@ impl SimulationCounts {
         self.forced += other.forced;
         self.moves += other.moves;
         self.restores += other.restores;
+        self.drilled_backups += other.drilled_backups;
         self.removed_backups += other.removed_backups;
         self.writes += other.writes;
     }
@@ -258,6 +260,7 @@ impl SimulatedCluster {
         counts.services = known.services.len();
         counts.jobs = known.jobs.len();
         counts.restores = self.backups.borrow().installed.len();
+        counts.drilled_backups = self.backups.borrow().proven.len();
         counts.removed_backups = self.backups.borrow().removals;
         counts.writes = self
             .machines

@@ -52,7 +52,7 @@ fn a_moving_volume_has_one_writable_copy_with_every_write() {
 fn backups_show_one_moment_and_good_ones_stay_and_restores_tell_the_truth() {
     let setup = SimulationSetup { backs_up: true, moves_volume: true, faults: Duration::from_secs(30), ..short() };
     let seen = all_hold(&setup, 1..=3);
-    assert!(seen.restores > 0 && seen.removed_backups > 0 && seen.faults > 0, "{seen:?}");
+    assert!(seen.restores > 0 && seen.drilled_backups > 0 && seen.removed_backups > 0 && seen.faults > 0, "{seen:?}");
 }
 
 /// In a short run, tasks rarely wait for the same event, so the order in which they wake does not show.
