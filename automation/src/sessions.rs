@@ -89,7 +89,10 @@ async fn start(leader: &Leader, id: &JobId, starting: &StartingSession) -> Resul
         control.explain_session(id, attempt, &reason).await?;
         let (from, to) = ((&**node, &*files.container), (&*starting.node, &*starting.container));
         if let Err(error) = hoist_api::copy_session_files(&leader.state, from, to).await {
-            let reason = format!("cannot copy its files, which stay as they are: {}", error.message);
+            let mut reason = format!("cannot copy its files, which stay as they are: {}", error.message);
+            if files.recovered_attempt.is_some() {
+                reason += "; they may be on a node that has not reconnected since the recovery";
+            }
             return control.end_session(id, attempt, JobState::Failed, &reason).await;
         }
     }

@@ -115,7 +115,8 @@ impl ClusterBackup {
 
 /// Nobody knows what the nodes have started since the snapshot, and neither a job nor a single writer must run twice.
 fn hold_what_may_have_run(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    let waiting = tx.jobs().iter().filter(|job| job.status.state == JobState::Pending && job.spec.replica.is_none());
+    let runs_once = |job: &Job| job.spec.replica.is_none() && job.spec.session.is_none();
+    let waiting = tx.jobs().iter().filter(|job| job.status.state == JobState::Pending && runs_once(job));
     for id in waiting.map(|job| job.id.clone()).collect::<Vec<_>>() {
         tx.modify::<Job>(&id, |job| job.status.held = true)?;
     }

@@ -3,6 +3,7 @@
 mod files;
 mod guide;
 mod outdated;
+mod sessions;
 
 use std::fs;
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
-    spec::{Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, SessionFiles, Task, TaskState},
+    spec::{
+        Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, RecordMeta, SessionFiles, Task,
+        TaskState,
+    },
     unit::{format_bytes_binary, parse_bytes},
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -151,7 +154,7 @@ pub(crate) fn unreachable_empty_files<'a>(tables: &Tables, job: &'a Job) -> Opti
 
 /// Returns why a session's files cannot be read now.
 pub(crate) fn why_files_are_unavailable(tables: &Tables, job: &Job) -> Option<String> {
-    let files = job.status.files.as_ref()?;
+    let Some(files) = &job.status.files else { return why_files_are_unknown(tables, job) };
     why_files_are_lost(tables, job).or_else(|| {
         if tables.nodes().get(&files.node)?.status.state != NodeState::Ready {
             return Some(format!("its files are on node {}, which is down", node_name(tables, &files.node)));
@@ -159,4 +162,24 @@ pub(crate) fn why_files_are_unavailable(tables: &Tables, job: &Job) -> Option<St
         let is_running = tables.tasks_of(&files.service).any(|task| may_be_running(tables, task));
         is_running.then(|| "its last container is being stopped".to_owned())
     })
+}
+
+/// A session that had no files in a restored snapshot may have got some since, which an empty start would hide.
+fn why_files_are_unknown(tables: &Tables, job: &Job) -> Option<String> {
+    if job.spec.session.is_none() || !is_from_before_recovery(tables, &job.meta) {
+        return None;
+    }
+
+    let node = tables.nodes().iter().find(|node| node.status.may_run_unknown_tasks)?;
+    Some(format!(
+        "it may have files from after the snapshot on node {}; if that never comes back: hoist node rm {}",
+        node.display_name(),
+        node.id
+    ))
+}
+
+/// The number of a generation is the time of its beginning, in milliseconds.
+pub(crate) fn is_from_before_recovery(tables: &Tables, record: &RecordMeta) -> bool {
+    let generation = tables.cluster().map_or(0, |cluster| cluster.generation());
+    u64::try_from(record.created.as_millisecond()).is_ok_and(|created| created < generation)
 }

@@ -4,13 +4,18 @@
 //! than that, so the nodes' disks count for more, until the new managers have started the session themselves.
 
 use hoist_proto::{
-    id::NodeId,
-    spec::{FoundSessionFiles, Job, JobState, Service, ServiceLifecycle, SessionFiles, TaskState},
+    id::{NodeId, ServiceId},
+    spec::{FoundSessionFiles, Job, JobState, Service, ServiceLifecycle, SessionFiles, Task, TaskState},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::begin::{attempt_of, new_service, service_name, service_spec};
-use crate::{jobs, tasks::new_task};
+use crate::{
+    jobs::{self, sessions::is_from_before_recovery},
+    tasks::new_task,
+};
+
+const STOP_REASON: &str = "stopped by the recovery of the cluster";
 
 /// Records that the files of any session may have moved on.
 pub(crate) fn mark_all(tx: &mut Tx<'_>) -> Result<(), StoreError> {
@@ -31,10 +36,10 @@ pub(crate) fn adopt_if_later(tx: &mut Tx<'_>, node: &NodeId, found: &FoundSessio
     tracing::info!(session = job.spec.name, %node, container = found.container, "a node has later files of a session");
 
     if job.status.state == JobState::Running {
-        jobs::end(tx, &job, JobState::Completed, "stopped by the recovery of the cluster".into())?;
+        jobs::end(tx, &job, JobState::Completed, STOP_REASON.into())?;
     }
     let earlier = job.status.files.iter().map(|files| &files.service).chain(&job.status.service);
-    earlier.filter(|service| **service != found.service).try_for_each(|service| jobs::remove_service(tx, service))?;
+    earlier.filter(|service| **service != found.service).try_for_each(|service| give_up(tx, &job, service))?;
     record_container(tx, &job, node, found)?;
 
     let attempt = attempt_of(&found.service_name);
@@ -53,20 +58,34 @@ pub(crate) fn adopt_if_later(tx: &mut Tx<'_>, node: &NodeId, found: &FoundSessio
         if job.status.service.is_some() {
             job.status.service = Some(found.service.clone());
             job.status.nodes = vec![node.clone()];
+            job.status.reason = STOP_REASON.into();
         }
     })
 }
 
 fn is_later(tables: &Tables, job: &Job, found: &FoundSessionFiles) -> bool {
-    let has_recovered = tables.cluster().is_some_and(|cluster| cluster.generation() > 0);
     let recorded = match &job.status.files {
         Some(files) => files.recovered_attempt,
-        None => has_recovered.then_some(0),
+        None => is_from_before_recovery(tables, &job.meta).then_some(0),
     };
 
     let service = tables.services().get(&found.service);
     let is_given_up = service.is_some_and(|service| service.spec.lifecycle == ServiceLifecycle::Removed);
     job.spec.session.is_some() && !is_given_up && recorded.is_some_and(|known| attempt_of(&found.service_name) > known)
+}
+
+/// Ends an earlier attempt. If its container may have files, only its records go, so that its node keeps it: after several
+/// recoveries, nothing proves that the later container has a copy of them.
+fn give_up(tx: &mut Tx<'_>, job: &Job, id: &ServiceId) -> Result<(), StoreError> {
+    let Some(service) = tx.services().get(id) else { return Ok(()) };
+    let has_files = job.status.files.as_ref().is_some_and(|files| files.service == *id);
+    if !has_files && !is_from_before_recovery(tx, &service.meta) {
+        return jobs::remove_service(tx, id);
+    }
+
+    let tasks: Vec<_> = tx.tasks_of(id).map(|task| task.id.clone()).collect();
+    tasks.iter().try_for_each(|task| tx.remove::<Task>(task))?;
+    tx.remove::<Service>(id)
 }
 
 /// Gives the container a service and a task, through which it is stopped now and removed later.

@@ -110,39 +110,6 @@ fn a_single_writer_waits_for_the_nodes_to_which_it_may_have_moved_after_a_snapsh
     assert_eq!(shop.at("w2", "ps -q").ok(), "");
 }
 
-#[test]
-fn a_session_keeps_what_it_has_written_after_a_snapshot() {
-    let shop = ShopLab::new(1, 2);
-    let write = "sh -c 'echo $HOIST_NODE >>/starts; exec sleep 1000'";
-    let start = |node: &str, expected: &str| {
-        shop.m1("session start notes").ok();
-        assert!(wait_until(|| shop.at(node, "exec $(hoist ps -q) cat /starts").stdout == expected));
-    };
-    let restore = |snapshot: &str| {
-        shop.m1("swarm leave --force").ok();
-        shop.m1(&format!("swarm snapshot restore --advertise-addr 10.213.0.1 {snapshot} <{snapshot}.key")).ok();
-        wait_for_node(&shop, "w1 Ready \nw2 Ready");
-        assert!(wait_until(|| ["w1", "w2"].iter().all(|node| shop.at(node, "ps -q").ok().is_empty())));
-        shop.wait_for("m1", "session ls --format '{{.State}} {{.Node}}'", "stopped w");
-    };
-
-    shop.m1("node update --availability pause w2").ok();
-    shop.m1(&format!("session create notes --constraint node.role==worker busybox {write}")).ok();
-    start("w1", "w1\n");
-    shop.m1("swarm snapshot save --quiet running >running.key; hoist session stop notes").ok();
-    shop.m1("swarm snapshot save --quiet stopped >stopped.key").ok();
-
-    shop.m1("node update --availability pause w1; hoist node update --availability active w2").ok();
-    start("w2", "w1\nw2\n");
-    restore("running");
-    start("w1", "w1\nw2\nw1\n");
-    restore("stopped");
-    start("w1", "w1\nw2\nw1\nw1\n");
-
-    shop.m1("session rm --force notes").ok();
-    assert!(wait_until(|| ["w1", "w2"].iter().all(|node| shop.at(node, "ps -aq").ok().is_empty())));
-}
-
 /// Gives `clone` a copy of a machine's disk, and leaves it switched off.
 fn clone_disk(shop: &ShopLab, original: &str, clone: &str) {
     shop.lab(&["kill", original, clone]).ok();

@@ -15,7 +15,7 @@ use hoist_cli_base::{
 use hoist_docker::dto::image::ImageInspectResponse;
 use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY_HEADER as KEY};
 use hoist_link::UnlockKey;
-use hoist_proto::spec::Job;
+use hoist_proto::{label, spec::Job};
 use hoist_toolbox::AtomicWrite;
 
 /// Writes the cluster's whole state to an encrypted file.
@@ -133,7 +133,7 @@ pub async fn restore(cx: &Context, args: SnapshotRestoreArgs) -> CommandResult {
 async fn tell_what_went_back(cx: &Context) -> Result<(), Failure> {
     let services: Vec<Service> = cx.client.get("/services").answer().await?;
     cx.printer.line("\nServices run as they were in the snapshot. Deploy again what was changed or created since.")?;
-    for service in services {
+    for service in services.into_iter().filter(|service| !service.spec.labels.contains_key(label::JOB)) {
         let image = service.spec.task_template.container_spec.map(|container| container.image).unwrap_or_default();
         cx.printer.line(format!("    {} ({image})", service.spec.name))?;
     }

@@ -26,9 +26,18 @@ impl ControlApi {
 
     /// Makes an earlier definition refer to nodes that still have its images. Pulls the container's if none has it.
     pub(in crate::control) async fn locate_images(&self, task: &mut TaskSpec) -> Result<(), String> {
+        let Err(why) = self.locate_on_ready_nodes(task).await else { return Ok(()) };
+
+        let nodes = self.nodes();
+        let away = nodes.iter().filter(|node| node.status.state != NodeState::Ready);
+        let names: Vec<&str> = away.map(|node| node.display_name()).collect();
+        Err(if names.is_empty() { why } else { format!("{why}; these nodes could not be asked: {}", names.join(", ")) })
+    }
+
+    async fn locate_on_ready_nodes(&self, task: &mut TaskSpec) -> Result<(), String> {
         for image in task.mount_images.values_mut() {
             let found = self.find_on_any_node(&image.id, Some(&image.node)).await;
-            *image = found.ok_or("no node has the files that it has mounted any longer")?;
+            *image = found.ok_or("no node has the files that it has mounted")?;
         }
         let first = task.image.as_ref().map(|image| &image.node);
         if let Some(found) = self.find_on_any_node(task.image_key(), first).await {
