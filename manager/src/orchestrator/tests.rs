@@ -488,3 +488,21 @@ services:
     assert!(!super::by_policy(&world.store).await.unwrap());
     assert_eq!(world.store.index(), before, "what is even stays as it is");
 }
+
+#[tokio::test]
+async fn a_release_that_is_replaced_before_it_has_served_is_not_rolled_back_to() {
+    let world = TestControlPlane::new(1).await;
+    let file = |image| format!("services: {{web: {{image: {image}, deploy: {{update_config: {{monitor: 1h}}}}}}}}");
+    let previous = || world.store.view(|tables| tables.services().iter().next().unwrap().previous.clone().unwrap());
+    world.up(&file("first")).await;
+    world.run().await;
+
+    world.up(&file("unready")).await;
+    world.settle().await;
+    world.up(&file("second")).await;
+    assert_eq!(previous().task.container.image, "first");
+
+    world.run().await;
+    world.up(&file("third")).await;
+    assert_eq!(previous().task.container.image, "second");
+}

@@ -252,8 +252,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
         spec.lifecycle = ServiceLifecycle::Created;
     }
     if changed {
-        // A release whose update is paused has failed, so a rollback still returns to the one before it.
-        if there.previous.is_none() || there.update.as_ref().is_none_or(|update| update.state != UpdateState::Paused) {
+        if there.previous.is_none() || is_worth_returning_to(planner, &there) {
             service.previous = Some(Box::new(with_exact_image(&there.spec, &tasks)));
         }
         service.update = Some(UpdateStatus {
@@ -273,6 +272,18 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
         planner.planned.writes.services.push(service.clone());
     }
     service
+}
+
+/// A rollback passes over a release that has failed, or that is replaced before any of its tasks has worked.
+fn is_worth_returning_to(planner: &ProjectPlanner<'_>, release: &Service) -> bool {
+    let has_worked = |task: &Task| task.status.running_since.is_some() || task.status.state == TaskState::Complete;
+    let mut tasks = planner.tables.tasks_of(&release.id).filter(|task| task.spec_hash == release.spec_hash);
+
+    match release.update.as_ref().map(|update| update.state) {
+        Some(UpdateState::Paused) => false,
+        Some(UpdateState::Updating) => tasks.any(|task| has_worked(task)),
+        _ => true,
+    }
 }
 
 /// Returns a definition with the id of the image that its tasks run, because a build may have moved the name to another one.
