@@ -12,7 +12,7 @@ use hoist_proto::{
 use hoist_store::{StoreError, Tx};
 
 use super::{ControlApi, ControlError};
-use crate::{ca, queue::recovered_sessions};
+use crate::{ca, jobs::recovered_sessions};
 
 /// The tokens with which nodes can join.
 #[derive(Debug, Clone)]

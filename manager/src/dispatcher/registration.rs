@@ -14,10 +14,9 @@ use tonic::{Status, metadata::MetadataValue};
 
 use crate::{
     claims,
-    jobs::sessions,
+    jobs::{recovered_sessions, sessions},
     peers,
     placement::inventory::{self, InventoryOccasion},
-    queue::recovered_sessions,
 };
 
 const REJOINED_MESSAGE: &str = "the machine has rejoined as another node";

@@ -10,8 +10,11 @@
 //!   for them, `capacity` what services leave of the nodes, and `depend` the dependencies between jobs.
 //! - `account` records the resource usage of jobs, and `checkpoint` lets requeued jobs resume where they stopped.
 //! - `sessions` has the rules for interactive sessions, and `replicas` those for the jobs of services in the queue.
+//! - `attempt_service` defines the service of a job that starts.
+//! - `recovered_sessions` takes over the containers that sessions got from managers which are lost.
 
 mod account;
+pub(crate) mod attempt_service;
 mod attempts;
 mod capacity;
 mod check;
@@ -21,6 +24,7 @@ mod end;
 mod likely_nodes;
 mod limits;
 mod machines;
+pub(crate) mod recovered_sessions;
 mod refusal;
 pub(crate) mod replicas;
 mod rules;

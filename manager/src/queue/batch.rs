@@ -1,42 +1,13 @@
-//! The environment of a job's script in its container: Slurm's variables, and the helper binary that acts as `srun`.
-
-use std::path::Path;
+//! The environment of a job's script in its container: Slurm's variables, and the secrets that `srun` needs.
 
 use hoist_proto::{
     id::{NodeId, TaskId},
     protocol::Protocol,
-    spec::{ContainerSpec, FileContent, FileMount, Job, JobBatch, Mount, MountKind},
+    spec::{FileContent, FileMount, Job, JobBatch},
 };
 use hoist_store::Tx;
 
 use super::hosts::TaskHosts;
-use crate::jobs::site;
-
-/// Mounts the helper binary that runs the script and its steps. If the job mounts a directory such as the machine's
-/// `/usr`, the helper is mounted elsewhere, because nothing may be created in that directory.
-pub(super) fn prepare(container: &mut ContainerSpec) {
-    let usual = Path::new(JobBatch::HELPER_DIR).join(JobBatch::HELPER_NAMES[0]);
-    let is_hidden = container
-        .mounts
-        .iter()
-        .any(|mount| mount.target != "/" && usual.starts_with(mount.target.trim_end_matches('/')));
-    let dir = match is_hidden {
-        _ if site::has_node_files(container) => JobBatch::NODE_HELPER_DIR,
-        true => JobBatch::HELPER_FALLBACK_DIR,
-        false => JobBatch::HELPER_DIR,
-    };
-    let first = container.command.as_mut().and_then(|command| command.first_mut());
-    if let Some(first) = first.filter(|first| Path::new(first) == usual) {
-        *first = format!("{dir}/{}", JobBatch::HELPER_NAMES[0]);
-    }
-    container.mounts.extend(JobBatch::HELPER_NAMES.iter().map(|name| Mount {
-        kind: MountKind::Bind,
-        source: Some(JobBatch::HELPER_MOUNT_SOURCE.to_owned()),
-        target: format!("{dir}/{name}"),
-        read_only: true,
-        ..Mount::default()
-    }));
-}
 
 /// The Slurm variables of a job's containers.
 pub(super) struct SlurmEnvironment {

@@ -4,30 +4,22 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
-    label,
     spec::{
-        AssignedDevice, ClusterNetwork, ContainerSpec, FileContent, Healthcheck, Job, JobBatch, JobState, Mount,
-        MountKind, NamespaceMode, NetworkAttachment, NetworkMode, NetworkSpec, OVERLAY_DRIVER, PartitionSpec,
-        Placement, RecordMeta, RestartCondition, Service, ServiceLifecycle, ServiceMode, ServiceRestart, ServiceSpec,
-        SessionSpec, TaskCheckpoint, TaskSpec, TaskState,
+        AssignedDevice, ClusterNetwork, ContainerSpec, Job, JobState, NetworkMode, NetworkSpec, OVERLAY_DRIVER,
+        PartitionSpec, RecordMeta, TaskCheckpoint, TaskState,
     },
 };
 use hoist_store::{StoreError, Tx};
 
-use super::{
-    batch::{self, SlurmEnvironment},
-    hosts::TaskHosts,
-};
+use super::{batch::SlurmEnvironment, hosts::TaskHosts};
 use crate::{
-    hash,
-    jobs::{CONSTRAINT_ALTERNATIVE, JOB, checkpoint_name, site},
+    jobs::{
+        JOB,
+        attempt_service::{new_service, service_name, service_spec},
+        checkpoint_name, site,
+    },
     tasks::{new_task, skip_allocator},
 };
-
-/// Variables with which the runtimes of GPU vendors give devices to a container. Only the queue may do that. NVIDIA's
-/// takes a missing variable for a request in some images.
-const NO_DEVICES_BY_VARIABLE: [&str; 4] =
-    ["NVIDIA_VISIBLE_DEVICES=void", "NVIDIA_IMEX_CHANNELS", "AMD_VISIBLE_DEVICES", "HABANA_VISIBLE_DEVICES"];
 
 /// A task's node, and the devices that the queue chose there; the scheduler assigns exactly these.
 pub(crate) struct JobTaskPlacement {
@@ -95,126 +87,6 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         job.status.idle_since = None;
         job.status.idle_warned = None;
     })
-}
-
-/// Returns the name of the next attempt's service. Each attempt has a different one, as the last one's containers may
-/// still exist.
-pub(super) fn service_name(job: &Job) -> String {
-    let attempt = job.status.attempts + 1;
-    let label = job.label().replace('_', "-");
-    if attempt > 1 { format!("job-{label}-try{attempt}") } else { format!("job-{label}") }
-}
-
-/// The reverse of [`service_name`].
-pub(super) fn attempt_of(service_name: &str) -> u32 {
-    service_name.rsplit_once("-try").and_then(|(_, number)| number.parse().ok()).unwrap_or(1)
-}
-
-pub(super) fn new_service(id: ServiceId, spec: ServiceSpec) -> Service {
-    Service {
-        id,
-        meta: RecordMeta::default(),
-        spec_hash: hash::spec_hash(&spec),
-        spec,
-        previous: None,
-        update: None,
-        virtual_ips: Vec::new(),
-        mesh: None,
-    }
-}
-
-pub(super) fn service_spec(
-    job: &Job,
-    mut container: ContainerSpec,
-    name: &str,
-    network: Option<(NetworkId, String)>,
-) -> ServiceSpec {
-    let tasks = job.spec.tasks.max(1);
-    for setting in NO_DEVICES_BY_VARIABLE {
-        container.env.retain(|variable| variable.split('=').next() != setting.split('=').next());
-        container.env.push(setting.to_owned());
-    }
-    if container.run_as.is_some() {
-        // The image's values are about the image's user. The node sets the home directory.
-        for variable in [format!("USER={}", job.user), format!("LOGNAME={}", job.user), "HOME".to_owned()] {
-            site::set_default_variable(&mut container, variable);
-        }
-    }
-    // Do not store a script here again: it may be long, and the tasks' own specs contain it.
-    container.files.iter_mut().for_each(|file| file.content = FileContent::default());
-    let each = &job.spec.each;
-    let resources = &mut container.resources;
-    if each.nano_cpus > 0 {
-        resources.nano_cpus = resources.nano_cpus.filter(|limit| *limit > 0).or(Some(each.nano_cpus));
-        resources.reserved_nano_cpus = Some(each.nano_cpus);
-    }
-    if each.memory > 0 {
-        resources.memory = resources.memory.filter(|limit| *limit > 0).or(Some(each.memory));
-        resources.reserved_memory = Some(each.memory);
-    }
-    // The queue's picks refer to these requests by index.
-    resources.device_requests = each.all_requests();
-    let mut networks = Vec::new();
-    if let Some((id, network)) = network {
-        container.networks.push(NetworkAttachment { network, ..NetworkAttachment::default() });
-        networks.push(id);
-    }
-    if job.spec.batch.is_some() {
-        batch::prepare(&mut container);
-    }
-    let mut labels = job.spec.labels.clone();
-    labels.insert(JOB.into(), job.id.to_string());
-    labels.insert("hoist.job.number".into(), job.label());
-    labels.insert("hoist.job.user".into(), job.user.clone());
-    if job.spec.session.is_some() {
-        labels.insert(label::SESSION.into(), job.spec.name.clone());
-        prepare_session(&mut container, &job.spec.name);
-    }
-    container.labels.extend(labels.clone());
-    // The queue has chosen the nodes; a service has no constraints with alternatives.
-    let constraints =
-        job.spec.constraints.iter().filter(|text| !text.contains(CONSTRAINT_ALTERNATIVE)).cloned().collect();
-    ServiceSpec {
-        name: name.to_owned(),
-        labels,
-        mode: ServiceMode::ReplicatedJob { max_concurrent: 0, total_completions: tasks },
-        // A session starts once its container has its files.
-        lifecycle: if job.spec.session.is_some() { ServiceLifecycle::Created } else { ServiceLifecycle::Running },
-        task: TaskSpec {
-            container,
-            restart: Some(ServiceRestart { condition: RestartCondition::None, ..ServiceRestart::default() }),
-            placement: Placement { constraints, ..Placement::default() },
-            networks,
-            stop_timeout: job.spec.grace,
-            image: job.spec.image.clone(),
-            registry_auth: job.spec.registry_auth.clone(),
-            ..TaskSpec::default()
-        },
-        ..ServiceSpec::default()
-    }
-}
-
-/// Mounts the helper binary that starts a session's shells. Without a command, it is also the first process.
-fn prepare_session(container: &mut ContainerSpec, name: &str) {
-    container.mounts.push(Mount {
-        kind: MountKind::Bind,
-        source: Some(JobBatch::HELPER_MOUNT_SOURCE.to_owned()),
-        target: SessionSpec::HELPER.to_owned(),
-        read_only: true,
-        ..Mount::default()
-    });
-    if [&container.entrypoint, &container.command].iter().all(|words| words.as_ref().is_none_or(Vec::is_empty)) {
-        container.entrypoint = Some(vec![SessionSpec::HELPER.to_owned(), "wait".to_owned()]);
-        // The image's check is about its own command, and would count as activity.
-        container
-            .healthcheck
-            .get_or_insert_with(|| Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() });
-    }
-    if container.network_mode != NetworkMode::Host && container.namespaces.uts != NamespaceMode::Host {
-        container.hostname.get_or_insert_with(|| name.to_owned());
-    }
-    container.env.push(format!("HOIST_SESSION={name}"));
-    container.env.extend(container.working_dir.as_ref().map(|dir| format!("HOIST_SESSION_DIR={dir}")));
 }
 
 /// Creates the network on which a job's tasks reach each other by name. A single task needs none, and neither does a

@@ -7,10 +7,9 @@
 //! - `settle` detects how running jobs ended, and ends those whose time is up.
 //! - `absence` handles the grace period of jobs whose node is down.
 //! - `begin` creates the service and the tasks of a job that starts.
-//! - `batch` prepares Slurm's variables and commands for a job's script.
+//! - `batch` prepares Slurm's variables for a job's script.
 //! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
 //! - `replicas` keeps a job for each replica of a service with `x-hoist-queue`.
-//! - `recovered_sessions` takes over the containers that sessions got from managers which are lost.
 //! - `expiry` removes jobs after `keep_hours`.
 //! - `run` is the loop.
 
@@ -26,7 +25,6 @@ mod device_tests;
 mod expiry;
 mod hosts;
 mod idle;
-pub(crate) mod recovered_sessions;
 mod recur;
 #[cfg(test)]
 mod replica_tests;

@@ -26,11 +26,11 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("revisions", &["hash"]),
         ("placement", &["claims", "marks", "networks", "revisions", "tasks"]),
         ("routes", &["protocol_version"]),
-        ("jobs", &["claims", "placement", "protocol_version", "tasks"]),
+        ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
         ("orchestrator", &["claims", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
-        ("queue", &["device_use", "hash", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
+        ("queue", &["device_use", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
         ("scheduler", &["claims", "placement", "retry", "sweep", "tasks"]),
         // Several managers.
         ("leader", &["error"]),

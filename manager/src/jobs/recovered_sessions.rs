@@ -9,11 +9,12 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::begin::{attempt_of, new_service, service_name, service_spec};
-use crate::{
-    jobs::{self, sessions::is_from_before_recovery},
-    tasks::new_task,
+use super::{
+    attempt_service::{attempt_of, new_service, service_name, service_spec},
+    end, remove_service,
+    sessions::is_from_before_recovery,
 };
+use crate::tasks::new_task;
 
 const STOP_REASON: &str = "stopped by the recovery of the cluster";
 
@@ -36,7 +37,7 @@ pub(crate) fn adopt_if_later(tx: &mut Tx<'_>, node: &NodeId, found: &FoundSessio
     tracing::info!(session = job.spec.name, %node, container = found.container, "a node has later files of a session");
 
     if job.status.state == JobState::Running {
-        jobs::end(tx, &job, JobState::Completed, STOP_REASON.into())?;
+        end(tx, &job, JobState::Completed, STOP_REASON.into())?;
     }
     let earlier = job.status.files.iter().map(|files| &files.service).chain(&job.status.service);
     earlier.filter(|service| **service != found.service).try_for_each(|service| give_up(tx, &job, service))?;
@@ -80,7 +81,7 @@ fn give_up(tx: &mut Tx<'_>, job: &Job, id: &ServiceId) -> Result<(), StoreError>
     let Some(service) = tx.services().get(id) else { return Ok(()) };
     let has_files = job.status.files.as_ref().is_some_and(|files| files.service == *id);
     if !has_files && !is_from_before_recovery(tx, &service.meta) {
-        return jobs::remove_service(tx, id);
+        return remove_service(tx, id);
     }
 
     let tasks: Vec<_> = tx.tasks_of(id).map(|task| task.id.clone()).collect();
