@@ -14,7 +14,7 @@ use hoist_proto::{
     clock::SharedClock,
     id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, VolumeId},
     protocol::Protocol,
-    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task, TaskState},
+    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task, TaskState, TaskStatus},
     wire::{
         AssignmentChange,
         assignment_change::{Action, Item},
@@ -419,6 +419,20 @@ impl Worker {
     pub(crate) async fn drain(&self) {
         self.inner.loops.close();
         self.inner.loops.wait().await;
+    }
+
+    /// Returns the desired state and the status of the other tasks whose container has the same name.
+    pub(crate) fn namesakes(&self, task: &Task) -> Vec<(TaskState, TaskStatus)> {
+        let tasks = self.tasks();
+        let first = (task.service.clone(), task.name.clone(), i128::MIN, task.id.clone());
+        let last = (task.service.clone(), task.name.clone(), i128::MAX, task.id.clone());
+        let others = tasks.by_name.range(first..last).map(|(.., id)| id).filter(|id| **id != task.id);
+
+        let describe = |id: &TaskId| {
+            let other = tasks.running.get(id)?.task.borrow();
+            Some((other.desired, self.reports().get(id).unwrap_or_else(|| other.status.clone())))
+        };
+        others.filter_map(describe).collect()
     }
 
     /// Returns whether a later task has taken over this one's container, as tasks of a compose service with the same

@@ -162,6 +162,10 @@ impl TaskDriver {
         if is_over || self.status.state < TaskState::Ready && self.status.container_id.is_none() {
             return;
         }
+        if self.has_passed_container_on(&task) {
+            self.status.pid = None;
+            return self.report(TaskState::Shutdown, "stopped");
+        }
         self.container = self.machine().find(&task, self.status.container_id.as_deref()).await;
 
         // One with its name may belong to a later release, which the recovered managers do not know.
@@ -184,7 +188,7 @@ impl TaskDriver {
                 self.report(TaskState::Accepted, "accepted by the node");
                 NextStep::Again
             }
-            TaskState::Accepted if self.worker.clearing().contains(&task.name) => {
+            TaskState::Accepted | TaskState::Preparing if self.waits_for_container(task) => {
                 NextStep::Pause(PREDECESSOR_POLL_INTERVAL)
             }
             TaskState::Accepted | TaskState::Preparing => {

@@ -1,4 +1,4 @@
-//! Lets a task wait for a host port or an address that another service is giving up.
+//! Lets a task wait for a container, a host port or an address that another one is giving up.
 
 use std::net::IpAddr;
 
@@ -28,6 +28,21 @@ fn claims(task: &Task) -> impl Iterator<Item = Claim<'_>> {
 }
 
 impl TaskDriver {
+    /// Returns whether another task is still stopping the container of this name, which belongs to one task at a time.
+    pub(super) fn waits_for_container(&self, task: &Task) -> bool {
+        let is_being_cleared = self.worker.clearing().contains(&task.name);
+        let mut namesakes = self.worker.namesakes(task).into_iter();
+        is_being_cleared || namesakes.any(|(desired, status)| desired > TaskState::Running && !status.state.is_final())
+    }
+
+    /// Returns whether a task has to stop, but the container of its name is another's by now. The last agent may not have
+    /// saved that it had stopped.
+    pub(super) fn has_passed_container_on(&self, task: &Task) -> bool {
+        let mut namesakes = self.worker.namesakes(task).into_iter();
+        task.desired == TaskState::Shutdown
+            && namesakes.any(|(desired, status)| desired <= TaskState::Running && status.container_id.is_some())
+    }
+
     /// Returns whether a task that is being stopped still has one of this task's ports or addresses.
     pub(super) fn waits_for_predecessor(&self, task: &Task) -> bool {
         let needed: Vec<_> = claims(task).collect();

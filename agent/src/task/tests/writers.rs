@@ -53,11 +53,17 @@ impl SlowMachine {
 
 #[hoist_toolbox::boxed]
 impl Containers for SlowMachine {
-    async fn find(&self, _: &Task, _: Option<&str>) -> Option<TaskContainer> {
-        None
+    async fn find(&self, task: &Task, _: Option<&str>) -> Option<TaskContainer> {
+        let containers = self.containers.lock().unwrap();
+        let (id, _) = containers.iter().find(|(_, owner)| owner.name == task.name)?;
+        Some(TaskContainer::new(id.clone(), Arc::default()))
     }
 
     async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
+        if let Some(existing) = self.find(&order.task, None).await {
+            return Ok(existing);
+        }
+
         let id = ContainerId::random().to_string();
         self.containers.lock().unwrap().insert(id.clone(), order.task);
         Ok(TaskContainer::new(id, Arc::default()))
@@ -156,6 +162,30 @@ async fn a_successor_waits_for_a_container_that_is_still_starting() {
         sleep(STOP_TIME * 3).await;
         assert_eq!(*machine.history.lock().unwrap(), ["old running", "old shutdown", "new running"], "{order:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_does_not_stop_the_container_that_its_successor_takes_over() {
+    let machine = Arc::new(SlowMachine::default());
+    let worker = worker_on(machine.clone()).await;
+    let mut old = Task { name: "web".into(), ..task() };
+    let mut new = Task { name: "web".into(), service: old.service.clone(), ..task() };
+    let expected = ["web running", "web shutdown", "web running"];
+
+    assign_only(&worker, [old.clone()]).await;
+    sleep(START_TIME * 2).await;
+    old.status = worker.reports().get(&old.id).unwrap();
+    old.desired = TaskState::Shutdown;
+    assign_only(&worker, [old.clone(), new.clone()]).await;
+    sleep(STOP_TIME * 3).await;
+    assert_eq!(*machine.history.lock().unwrap(), expected);
+
+    // The next agent gets an outdated status of the old task.
+    new.status = worker.reports().get(&new.id).unwrap();
+    let next_worker = worker_on(machine.clone()).await;
+    assign_only(&next_worker, [old, new]).await;
+    sleep(STOP_TIME * 3).await;
+    assert_eq!(*machine.history.lock().unwrap(), expected);
 }
 
 #[tokio::test(start_paused = true)]
