@@ -23,6 +23,8 @@ const MAX_LIVE_PASSES: usize = 5;
 const SMALL_PASS_BYTES: u64 = 16 << 20;
 /// How long the end of a move waits for the nodes' reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Gives the services time to start on the target, since scripts use them as soon as `volume move` has returned.
+const RESTART_DELAY: Duration = Duration::from_millis(1500);
 
 /// How the leader reaches the volumes of nodes. Every request ends when its node is down.
 pub trait VolumeNodes {
@@ -164,6 +166,7 @@ impl<N: VolumeNodes> Mover<'_, N> {
         if self.has_source() {
             self.step(&self.moving.from, |id, volumes| VolumeStep::Retire { id, volumes }).await?;
         }
+        sleep(RESTART_DELAY).await;
 
         let reported = self.control.inner.store.wait_for(|tables| is_reported(tables, &self.moving).then_some(()));
         if timeout(REPORT_TIMEOUT, reported).await.is_err() {
