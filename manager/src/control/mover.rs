@@ -15,7 +15,7 @@ use hoist_toolbox::chain;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ControlApi, ControlError};
-use crate::placement::moves::{is_reported, tasks_with};
+use crate::placement::moves::{has_starting_users, is_reported, tasks_with};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The users are stopped after this many passes, or once a pass is this small or no smaller than the one before.
@@ -23,8 +23,8 @@ const MAX_LIVE_PASSES: usize = 5;
 const SMALL_PASS_BYTES: u64 = 16 << 20;
 /// How long the end of a move waits for the nodes' reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Gives the services time to start on the target, since scripts use them as soon as `volume move` has returned.
-const RESTART_DELAY: Duration = Duration::from_millis(1500);
+/// How long it waits for the services to run again, since scripts use them as soon as `volume move` has returned.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the leader reaches the volumes of nodes. Every request ends when its node is down.
 pub trait VolumeNodes {
@@ -166,11 +166,16 @@ impl<N: VolumeNodes> Mover<'_, N> {
         if self.has_source() {
             self.step(&self.moving.from, |id, volumes| VolumeStep::Retire { id, volumes }).await?;
         }
-        sleep(RESTART_DELAY).await;
 
-        let reported = self.control.inner.store.wait_for(|tables| is_reported(tables, &self.moving).then_some(()));
+        let store = &self.control.inner.store;
+        let reported = store.wait_for(|tables| is_reported(tables, &self.moving).then_some(()));
         if timeout(REPORT_TIMEOUT, reported).await.is_err() {
             tracing::warn!(volumes = ?self.moving.volumes, "a move ends before its nodes have reported its result");
+        }
+
+        let restarted = store.wait_for(|tables| (!has_starting_users(tables, &self.moving)).then_some(()));
+        if timeout(RESTART_TIMEOUT, restarted).await.is_err() {
+            tracing::info!(volumes = ?self.moving.volumes, "a move ends before its services are ready");
         }
         self.advance(MovePhase::Finishing, None, None).await
     }
