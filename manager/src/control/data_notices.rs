@@ -80,6 +80,7 @@ pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<Str
             notices.extend(hidden_from_volume(spec, record));
             notices.extend(not_undone(spec, &kept));
             notices.extend(backups::gap_in_policies(tables, record));
+            notices.extend(backups::ineffective_exclusion(tables, record));
         }
     }
     notices

@@ -27,6 +27,19 @@ fn notes(host: &TestHost) -> String {
 }
 
 #[test]
+fn an_excluded_path_that_is_no_mount_gets_a_warning() {
+    let host = host_with_project(ALL_KINDS_YAML);
+    let up_with = |paths: &str| {
+        let exclude =
+            format!("sed -i 's|exclude: .*|exclude: [{paths}]}}|; s|, /cache]}}|, /named/cache]}}|' compose.yaml");
+        shell(&host, &format!("{exclude}; hoist up -d --wait 2>&1")).ok()
+    };
+
+    assert!(!up_with("/named/cache/, /elsewhere").contains("exclude"));
+    assert!(up_with("/named/spool").contains("backups of service shop_db include /named/spool"));
+}
+
+#[test]
 fn a_policy_of_a_project_covers_directories_and_anonymous_volumes() {
     let host = host_with_project(ALL_KINDS_YAML);
     write_notes(&host, "good");

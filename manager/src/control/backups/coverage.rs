@@ -1,6 +1,9 @@
 //! Finds all data that can be backed up, the policy of each part, and which parts are copied at one moment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use hoist_proto::{
     id::NodeId,
@@ -203,6 +206,27 @@ pub(super) fn gaps_in_backup(tables: &Tables, parts: &[CoveredPart]) -> Vec<Stri
         })
     };
     services.into_iter().filter_map(first_gap).collect()
+}
+
+/// Names a path in `exclude` that is backed up all the same, because it is only a part of a mount.
+pub(in crate::control) fn ineffective_exclusion(tables: &Tables, record: &ClusterClaim) -> Option<String> {
+    let policy = policy_of_owner(tables, record)?;
+    let service = &record.claim.owner.service_name;
+    let declared = &tables.services().named(service)?.spec.task.container.mounts;
+    let written = || record.claim.data.iter().map(|data| data.target.as_str());
+
+    policy.exclude.iter().find_map(|path| {
+        let mounts = written().chain(declared.iter().map(|mount| mount.target.as_str()));
+        let innermost = mounts.filter(|mount| Path::new(path).starts_with(mount)).max_by_key(|mount| mount.len())?;
+
+        let is_backed_up = written().any(|mount| mount == innermost) && !policy.excludes(innermost);
+        is_backed_up.then(|| {
+            format!(
+                "backups of service {service} include {path}, because exclude leaves out only whole mounts, such as \
+                 {innermost}: give it a volume of its own"
+            )
+        })
+    })
 }
 
 /// Says why the policy of a service with mounts has no effect yet.

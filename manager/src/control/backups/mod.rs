@@ -28,7 +28,7 @@ mod targets;
 mod tests;
 mod thinning;
 
-pub(super) use coverage::{gap_in_policies, why_not_scheduled};
+pub(super) use coverage::{gap_in_policies, ineffective_exclusion, why_not_scheduled};
 pub(super) use jobs::BackupBoard;
 pub use jobs::RequestedJobs;
 pub(super) use reports::last_backup;
