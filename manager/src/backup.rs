@@ -113,16 +113,12 @@ impl ClusterBackup {
     }
 }
 
-/// Nobody knows what the nodes have started since the snapshot, and neither a job nor a single writer must run twice.
+/// Nobody knows what the nodes have started since the snapshot, and a job must not run twice.
 fn hold_what_may_have_run(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let runs_once = |job: &Job| job.spec.replica.is_none() && job.spec.session.is_none();
     let waiting = tx.jobs().iter().filter(|job| job.status.state == JobState::Pending && runs_once(job));
     for id in waiting.map(|job| job.id.clone()).collect::<Vec<_>>() {
         tx.modify::<Job>(&id, |job| job.status.held = true)?;
-    }
-
-    for id in tx.nodes().iter().map(|node| node.id.clone()).collect::<Vec<_>>() {
-        tx.modify::<Node>(&id, |node| node.status.may_run_unknown_tasks = true)?;
     }
 
     let begun: Vec<_> = tx.open_backup_jobs().map(|job| job.id.clone()).collect();

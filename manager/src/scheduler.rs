@@ -262,7 +262,7 @@ fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<NodeAffinity> {
     match predecessor(tables, task) {
         PredecessorState::NoObstacle => node_with_unknown_twin(tables, task).map(|node| match node.status.state {
             NodeState::Down => NodeAffinity::Nowhere(format!(
-                "must not run twice, and may have been started after the snapshot on {}",
+                "must not run twice, and may have been started before the recovery on {}",
                 unreachable_hint(tables, &node.id)
             )),
             _ => NodeAffinity::Waits("waiting until all nodes have gone back to the snapshot".into()),

@@ -164,7 +164,7 @@ pub(crate) fn why_files_are_unavailable(tables: &Tables, job: &Job) -> Option<St
     })
 }
 
-/// A session that had no files in a restored snapshot may have got some since, which an empty start would hide.
+/// A session that has no files in a recovered state may have got some since, which an empty start would hide.
 fn why_files_are_unknown(tables: &Tables, job: &Job) -> Option<String> {
     if job.spec.session.is_none() || !is_from_before_recovery(tables, &job.meta) {
         return None;
@@ -172,7 +172,7 @@ fn why_files_are_unknown(tables: &Tables, job: &Job) -> Option<String> {
 
     let node = tables.nodes().iter().find(|node| node.status.may_run_unknown_tasks)?;
     Some(format!(
-        "it may have files from after the snapshot on node {}; if that never comes back: hoist node rm {}",
+        "it may have files from before the recovery on node {}; if that never comes back: hoist node rm {}",
         node.display_name(),
         node.id
     ))

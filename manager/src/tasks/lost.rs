@@ -73,7 +73,7 @@ pub(crate) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> PredecessorSta
     }
 }
 
-/// Returns a node on which a task that must not run twice may have a counterpart from after a restored snapshot.
+/// Returns a node on which a task that must not run twice may have a counterpart that a recovery has lost sight of.
 pub(crate) fn node_with_unknown_twin<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Node> {
     if !task.is_recovered || !is_exclusive(tables, task) {
         return None;

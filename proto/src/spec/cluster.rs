@@ -159,7 +159,7 @@ pub struct NodeStatus {
     pub late: bool,
     /// What the node's disk had reached when this status was written. A disk with less is an old copy.
     pub disk_age: u64,
-    /// Whether a snapshot was restored, and the node has yet to report that it has stopped the tasks from after that.
+    /// Whether the cluster was recovered, and the node has yet to report that it has stopped the tasks which that has lost.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_run_unknown_tasks: bool,
 }

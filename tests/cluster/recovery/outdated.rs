@@ -84,30 +84,76 @@ fn a_job_that_waited_in_a_snapshot_is_held() {
     shop.wait_for("m1", "job ls", "held");
 }
 
+fn single_writer_on(node: &str) -> String {
+    let deploy = format!("labels: {{hoist.exclusive: 'true'}}, placement: {{constraints: [node.hostname == {node}]}}");
+    format!(
+        "services: {{db: {{image: busybox, init: true, restart: always, command: sleep 1000, deploy: {{{deploy}}}}}}}"
+    )
+}
+
 #[test]
 fn a_single_writer_waits_for_the_nodes_to_which_it_may_have_moved_after_a_snapshot() {
     let shop = ShopLab::new(1, 2);
     let former_manager = shop.m1("info -f '{{.Swarm.NodeID}}'").ok();
-    let placed_on = |node: &str| {
-        let deploy =
-            format!("labels: {{hoist.exclusive: 'true'}}, placement: {{constraints: [node.hostname == {node}]}}");
-        format!(
-            "services: {{db: {{image: busybox, init: true, restart: always, command: sleep 1000, deploy: {{{deploy}}}}}}}"
-        )
-    };
-    shop.up(&placed_on("w1")).ok();
+    shop.up(&single_writer_on("w1")).ok();
     shop.m1("swarm snapshot save --quiet snapshot >key").ok();
-    shop.up(&placed_on("w2")).ok();
+    shop.up(&single_writer_on("w2")).ok();
 
     shop.lab(&["cut", "w2"]).ok();
     replace_disk(&shop, "m1");
     shop.shell("m1", &format!("hoist swarm snapshot restore snapshot <key; hoist node rm {former_manager}")).ok();
-    shop.wait_for("m1", "service ps --no-trunc shop_db", "after the snapshot on node w2");
+    shop.wait_for("m1", "service ps --no-trunc shop_db", "before the recovery on node w2");
     assert_eq!(shop.at("w1", "ps -q").ok(), "");
 
     shop.lab(&["heal"]).ok();
     shop.wait_for("w1", "ps", "shop-db-1");
     assert_eq!(shop.at("w2", "ps -q").ok(), "");
+}
+
+#[test]
+fn a_single_writer_also_waits_if_the_forced_manager_has_missed_its_move() {
+    let shop = ShopLab::new(3, 2);
+    shop.up(&single_writer_on("w1")).ok();
+    shop.wait_for("m3", "service ps shop_db", "Running");
+    shop.lab(&["stop", "m3"]).ok();
+    shop.up(&single_writer_on("w2")).ok();
+
+    shop.lab(&["cut", "w2"]).ok();
+    shop.lab(&["kill", "m1", "m2"]).ok();
+    shop.lab(&["start", "m3"]).ok();
+    shop.at("m3", "swarm init --force-new-cluster && hoist node rm m1 m2").ok();
+    shop.wait_for("m3", "service ps --no-trunc shop_db", "before the recovery on node w2");
+    assert_eq!(shop.at("w1", "ps -q").ok(), "");
+
+    shop.lab(&["heal"]).ok();
+    shop.wait_for("w1", "ps", "shop-db-1");
+    assert_eq!(shop.at("w2", "ps -q").ok(), "");
+}
+
+#[test]
+fn of_two_forced_managers_the_earlier_one_joins_again() {
+    let shop = ShopLab::new(3, 1);
+    shop.up(&release(1)).ok();
+    let rows = shop.rows();
+
+    shop.lab(&["kill", "m3"]).ok();
+    shop.lab(&["cut", "m2"]).ok();
+    for manager in ["m2", "m1"] {
+        shop.at(manager, "swarm init --force-new-cluster").ok();
+    }
+    shop.at("m2", "service rm shop_db").ok();
+    wait_for_node(&shop, "w1 Ready");
+    shop.up(&release(2)).ok();
+    let container = shop.at("w1", "ps -q").ok();
+
+    shop.lab(&["heal"]).ok();
+    shop.lab(&["stop", "m1", "w1"]).ok();
+    shop.lab(&["start", "w1", "m1"]).ok();
+    wait_for_node(&shop, "w1 Ready");
+
+    join_again(&shop, "m2", "manager");
+    wait_for_node(&shop, "m2 Ready Reachable");
+    assert_eq!((shop.at("w1", "ps -q").ok(), shop.rows()), (container, rows));
 }
 
 /// Gives `clone` a copy of a machine's disk, and leaves it switched off.

@@ -65,7 +65,7 @@ fn one_that_had_never_run_waits_for_its_files_instead_of_starting_empty() {
     shop.lab(&["kill", "w2"]).ok();
     restore(&shop, "pending");
     shop.m1("node update --availability active w1").ok();
-    wait_for_session(&shop, "it may have files from after the snapshot");
+    wait_for_session(&shop, "it may have files from before the recovery");
 
     shop.lab(&["start", "w2"]).ok();
     start_on(&shop, "w1", "w2\nw1\n");
