@@ -441,9 +441,14 @@ impl TaskDriver {
     async fn drain(&self, task: &Task) {
         let requests = task.spec.request_drain_timeout();
         if self.status.state == TaskState::Running
-            && self.container.is_some()
+            && let Some(container) = &self.container
             && (requests.is_some() || self.worker.inner.records.is_service_backend(task))
         {
+            // After a reboot it has no connections, and its restart policy could start it during the wait.
+            if self.machine().look(&container.id, &self.status).await.is_some_and(|seen| seen.status.interrupted) {
+                return;
+            }
+
             // Only a stop that the manager ordered is already propagating to the other nodes.
             if task.desired > TaskState::Running {
                 self.worker.inner.withdrawals.wait(&task.id, requests.unwrap_or_default()).await;
