@@ -173,3 +173,18 @@ services:
     shop.lab(&["kill", &shop.node_of("shop_web")]).ok();
     shop.wait_for("m1", "logs shop-client-1", "reset");
 }
+
+#[test]
+fn a_job_waits_for_the_only_node_with_its_image() {
+    let shop = ShopLab::new(3, 0);
+    shop.at("m3", "import --change 'ENV ONLY=m3' root.tar trainer").ok();
+    shop.at("m3", "job submit --hold --constraint node.hostname==m1 trainer echo trained").ok();
+    shop.lab(&["kill", "m3"]).ok();
+    shop.wait_until_down("m3");
+
+    shop.m1("job release 1").ok();
+    shop.wait_for("m1", "job show 1", "no other node could send its image");
+
+    shop.lab(&["start", "m3"]).ok();
+    shop.wait_for("m1", "job logs 1", "trained");
+}

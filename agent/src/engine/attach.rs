@@ -16,6 +16,7 @@ use hoist_proto::{
     },
 };
 use hoist_toolbox::json;
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::EngineMachine;
@@ -23,27 +24,32 @@ use crate::ManagerConnection;
 
 const NO_MANAGER_MESSAGE: &str = "no manager of the cluster responds";
 
+/// A connection, and the id of the session on it.
+type ManagerSession = (DispatcherClient<ManagerConnection>, String);
+
 /// The session for requests to the manager, and the manually connected containers.
 #[derive(Debug, Default)]
 pub(super) struct NetworkAttachments {
-    session: Mutex<Option<(DispatcherClient<ManagerConnection>, String)>>,
+    session: watch::Sender<Option<ManagerSession>>,
     /// Containers that have addresses from the cluster.
     containers: Mutex<BTreeSet<String>>,
 }
 
 impl NetworkAttachments {
-    pub(super) fn session(&self) -> Result<(DispatcherClient<ManagerConnection>, String), String> {
-        let session = self.session.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        session.ok_or_else(|| NO_MANAGER_MESSAGE.to_owned())
+    pub(super) fn session(&self) -> Result<ManagerSession, String> {
+        self.session.borrow().clone().ok_or_else(|| NO_MANAGER_MESSAGE.to_owned())
+    }
+
+    pub(super) fn watch_session(&self) -> watch::Receiver<Option<ManagerSession>> {
+        self.session.subscribe()
     }
 
     pub(super) fn open(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
-        let mut held = self.session.lock().unwrap_or_else(PoisonError::into_inner);
-        *held = Some((client, session.to_owned()));
+        self.session.send_replace(Some((client, session.to_owned())));
     }
 
     pub(super) fn close(&self) {
-        *self.session.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.session.send_replace(None);
     }
 
     fn note(&self, container: &str) {

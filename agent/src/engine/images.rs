@@ -1,16 +1,19 @@
 //! Fetches images from other nodes.
 
-use std::{fmt, io, path::PathBuf, sync::Arc};
+use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
 use hoist_image::{ImagePeer, PullOptions, PullPolicy, Reference};
 use hoist_proto::{
     id::NodeId,
     spec::{Mount, Task},
-    wire::FindImageRequest,
+    wire::{FindImageRequest, ManagerAddress},
 };
 use hoist_toolbox::chain;
 
 use super::EngineMachine;
+
+/// Outlasts an election, or a new registration of this node.
+const HOLDERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connections to other nodes' images.
 pub trait ImageNodes: fmt::Debug + Send + Sync {
@@ -63,15 +66,11 @@ impl EngineMachine {
         if self.inner.records.data_path().is_none() {
             return Vec::new();
         }
-        let Ok((mut client, session_id)) = self.inner.attachments.session() else { return Vec::new() };
-        let request = FindImageRequest { session_id, task_id: task.id.to_string() };
-        let nodes = match client.find_image(request).await {
-            Ok(answer) => answer.into_inner().nodes,
-            Err(error) => {
-                tracing::debug!("cannot query the managers for nodes that have the image: {}", error.message());
-                return Vec::new();
-            }
+        let Ok(Some(nodes)) = tokio::time::timeout(HOLDERS_TIMEOUT, self.ask_for_holders(task)).await else {
+            tracing::warn!(task = task.name, "no manager has said which nodes have the task's image");
+            return Vec::new();
         };
+
         let mut peers = Vec::new();
         for node in nodes {
             let Ok(id) = node.node_id.parse::<NodeId>() else { continue };
@@ -81,5 +80,20 @@ impl EngineMachine {
             }
         }
         peers
+    }
+
+    /// Asks in each session until a manager answers, because a gap between two must not look like a missing image.
+    async fn ask_for_holders(&self, task: &Task) -> Option<Vec<ManagerAddress>> {
+        let mut sessions = self.inner.attachments.watch_session();
+        loop {
+            let session = sessions.borrow_and_update().clone();
+            if let Some((mut client, session_id)) = session {
+                match client.find_image(FindImageRequest { session_id, task_id: task.id.to_string() }).await {
+                    Ok(answer) => return Some(answer.into_inner().nodes),
+                    Err(error) => tracing::debug!("cannot ask which nodes have the image: {}", error.message()),
+                }
+            }
+            sessions.changed().await.ok()?;
+        }
     }
 }

@@ -52,7 +52,7 @@ impl EngineMachine {
             return Ok(self.watch(id, task));
         }
         let id = self.fetch(order).await?;
-        self.fetch_mounted_images(task).await?;
+        self.fetch_mounted_images(task).await.map_err(PrepareError::NoImage)?;
         order.check()?;
         let mut spec = task.spec.container.clone();
         spec.image = id.unwrap_or(spec.image);
@@ -189,7 +189,7 @@ impl EngineMachine {
                     // A copy from another node has a manifest of its own, so a name with a digest may not find it.
                     Ok(images.get(&container.image).await.is_err().then(|| image.id.to_string()))
                 }
-                Err(error) => Err(chain(&error).into()),
+                Err(error) => Err(PrepareError::NoImage(chain(&error))),
             },
             () = unwanted => Err(PrepareError::Unwanted),
         }

@@ -103,6 +103,8 @@ impl PrepareRequest {
 pub enum PrepareError {
     /// The task should no longer run.
     Unwanted,
+    /// Its image or its mounted files cannot be fetched.
+    NoImage(String),
     Failed {
         why: String,
         /// Whether the node could not provide the task's devices.

@@ -244,6 +244,10 @@ impl TaskDriver {
                 Ok(())
             }
             Err(PrepareError::Unwanted) => Err(None),
+            Err(PrepareError::NoImage(why)) => {
+                self.status.lacks_image = true;
+                Err(Some(why))
+            }
             Err(PrepareError::Failed { why, lacks_devices }) => {
                 self.status.lacks_devices = lacks_devices;
                 Err(Some(why))

@@ -3,13 +3,14 @@
 //! The earlier release's image or files may be only on nodes that are away. A pause would keep the bad release even after
 //! their return.
 
-use hoist_proto::spec::{Node, NodeState, Service, Task, TaskState, UpdateState};
+use hoist_proto::spec::{Service, Task, TaskState, UpdateState};
 use hoist_store::Tables;
 
-use crate::tasks::{RestartVerdict, verdict};
-
-/// The pauses before these add up to the time in which a silent node is marked as down.
-const MIN_RETRIES: usize = 4;
+use crate::tasks::{
+    RestartVerdict,
+    missing_image::{MIN_RETRIES, may_be_on_absent_node},
+    verdict,
+};
 
 /// Returns whether a task of a rollback got no container, and that does not count against the release.
 pub(super) fn is_excused(tables: &Tables, service: &Service, task: &Task) -> bool {
@@ -22,7 +23,6 @@ pub(super) fn is_excused(tables: &Tables, service: &Service, task: &Task) -> boo
     let has_successor = task.desired > TaskState::Running;
     let gets_successor = service.spec.task.restart.is_none() || verdict(service, task) != RestartVerdict::Leave;
 
-    let was_away = |node: &Node| node.status.state != NodeState::Ready || node.status.since > task.meta.created;
-    let may_yet_succeed = task.rejected_on.len() < MIN_RETRIES || tables.nodes().iter().any(|node| was_away(node));
+    let may_yet_succeed = task.rejected_on.len() < MIN_RETRIES as usize || may_be_on_absent_node(tables, task);
     has_successor || gets_successor && may_yet_succeed
 }

@@ -25,6 +25,8 @@ mod device_tests;
 mod expiry;
 mod hosts;
 mod idle;
+#[cfg(test)]
+mod image_tests;
 mod recur;
 #[cfg(test)]
 mod replica_tests;

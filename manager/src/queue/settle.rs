@@ -20,7 +20,7 @@ use crate::{
         self, AttemptOutcome, DependencyStatus, JobStateIndex, close, close_with_usage, count, drop_service, end,
         start_pause,
     },
-    tasks::{self, is_unreachable, may_be_running, node_name},
+    tasks::{self, is_unreachable, may_be_running, missing_image, node_name},
 };
 
 /// A job fails once its nodes could not start it this many times in a row.
@@ -177,7 +177,8 @@ fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> AttemptState {
     let holds_other_nodes = tasks.iter().any(|task| may_be_running(tables, task) && !tasks::is_lost(tables, task));
     let is_given_up = job.status.leaving.is_some() || is_overdue && holds_other_nodes;
     let is_awaited = |task: &Task| is_unreachable(tables, task) && !is_given_up;
-    let trouble = tasks.iter().filter(|task| !is_awaited(task)).find_map(|task| trouble(tables, task, tasks.len() > 1));
+    let trouble =
+        tasks.iter().filter(|task| !is_awaited(task)).find_map(|task| trouble(tables, job, task, tasks.len() > 1));
     let live = tasks.iter().any(|task| is_awaited(task) || !is_over(tables, task));
     match (live, trouble) {
         (true, Some((into, _, why))) => AttemptState::Broken(into, why),
@@ -220,7 +221,7 @@ fn is_over(tables: &Tables, task: &Task) -> bool {
     state.is_final() || is_lost(tables, task) || (task.desired > TaskState::Running && state <= TaskState::Pending)
 }
 
-fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<TaskFailure> {
+fn trouble(tables: &Tables, job: &Job, task: &Task, several: bool) -> Option<TaskFailure> {
     let rank = task.slot.saturating_sub(1);
     let of_task = |why: String| if several { format!("task {rank}: {why}") } else { why };
     let state = task.status.state;
@@ -252,12 +253,26 @@ fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<TaskFailure> {
         TaskState::Rejected if task.status.lacks_devices => {
             Some((JobState::Pending, None, of_task(task.status.error.clone().unwrap_or_else(|| state.to_string()))))
         }
+        TaskState::Rejected if may_yet_get_image(tables, job, task) => {
+            let error = task.status.error.as_deref().unwrap_or_default();
+            Some((JobState::Pending, None, of_task(format!("no other node could send its image; {error}"))))
+        }
         _ if state.is_final() => {
             let why = task.status.error.clone().unwrap_or_else(|| state.to_string());
             Some((JobState::Failed, task.status.exit_code, of_task(why)))
         }
         _ => None,
     }
+}
+
+/// Returns whether a task could not get an image that another node had when the job was submitted.
+fn lacks_image_of_peer(task: &Task) -> bool {
+    task.status.lacks_image && task.spec.image.as_ref().is_some_and(|image| task.node.as_ref() != Some(&image.node))
+}
+
+fn may_yet_get_image(tables: &Tables, job: &Job, task: &Task) -> bool {
+    let is_early = job.status.failed_starts.is_none_or(|failed| failed.count < missing_image::MIN_RETRIES);
+    lacks_image_of_peer(task) && (is_early || missing_image::may_be_on_absent_node(tables, task))
 }
 
 /// Returns whether the job's script called `scontrol requeue`.
@@ -268,7 +283,7 @@ fn asks_again(job: &Job, code: Option<i32>) -> bool {
 /// Counts an attempt that a node has rejected or could not take; `None` for one that ran.
 fn failed_starts(tables: &Tables, job: &Job, now: Timestamp) -> Option<FailedStarts> {
     let is_refused = |task: &Task| match task.status.state {
-        TaskState::Rejected => task.status.lacks_devices,
+        TaskState::Rejected => task.status.lacks_devices || lacks_image_of_peer(task),
         state => state == TaskState::Pending && task.status.error.is_some(),
     };
     if !tables.tasks_of(job.status.service.as_ref()?).any(|task| is_refused(task)) {

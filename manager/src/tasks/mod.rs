@@ -8,6 +8,7 @@ mod definition;
 mod dependency;
 mod holders;
 mod lost;
+pub(crate) mod missing_image;
 mod new;
 mod restart;
 mod uptime;

@@ -373,6 +373,9 @@ pub struct TaskStatus {
     /// The task was rejected because its node could not provide its devices, not because of an error in the task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_devices: bool,
+    /// The task was rejected because its node could not fetch its image or its mounted files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_image: bool,
     /// Why a `post_start` hook failed after the container's last start; the container keeps running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hook_error: Option<Box<str>>,

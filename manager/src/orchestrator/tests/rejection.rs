@@ -1,4 +1,4 @@
-//! A rollback whose image no node can fetch.
+//! A rollback whose tasks get no container.
 
 use std::time::Duration;
 
@@ -26,16 +26,24 @@ async fn bad_release(order: &str) -> TestControlPlane {
     world
 }
 
+/// Why the tasks of the good release are rejected.
+#[derive(Clone, Copy, PartialEq)]
+enum Lack {
+    Image,
+    HostPath,
+}
+
 /// Lets half an hour pass, and returns the state of the update.
-async fn run(world: &TestControlPlane, has_image: bool) -> UpdateState {
+async fn run(world: &TestControlPlane, lack: Option<Lack>) -> UpdateState {
     for _ in 0..60 {
         world.clock.advance(Duration::from_secs(30));
         world.settle().await;
 
         let now = world.clock.now();
         let step = |task: &Task| match (task.spec.container.image.as_str(), task.status.state) {
-            ("good", TaskState::Assigned) if !has_image => {
-                Some(TaskStatus { state: TaskState::Rejected, at: now, ..task.status.clone() })
+            ("good", TaskState::Assigned) if lack.is_some() => {
+                let lacks_image = lack == Some(Lack::Image);
+                Some(TaskStatus { state: TaskState::Rejected, at: now, lacks_image, ..task.status.clone() })
             }
             ("bad", TaskState::Assigned) if task.slot == 1 => Some(exited(task, 1, now)),
             _ => next_successful_status(task, now),
@@ -66,11 +74,11 @@ async fn it_waits_for_a_node_that_is_away_and_stops_nothing_more() {
     for order in ["stop-first", "start-first"] {
         let world = bad_release(order).await;
         set_first_node(&world, NodeState::Unknown).await;
-        assert_eq!(run(&world, false).await, UpdateState::RollbackStarted, "{}", world.describe());
+        assert_eq!(run(&world, Some(Lack::Image)).await, UpdateState::RollbackStarted, "{}", world.describe());
         assert_eq!([serving(&world, "good"), serving(&world, "bad")], [1, 1], "{}", world.describe());
 
         set_first_node(&world, NodeState::Ready).await;
-        assert_eq!(run(&world, true).await, UpdateState::RollbackCompleted, "{}", world.describe());
+        assert_eq!(run(&world, None).await, UpdateState::RollbackCompleted, "{}", world.describe());
         assert_eq!([serving(&world, "good"), serving(&world, "bad")], [3, 0]);
     }
 }
@@ -78,5 +86,12 @@ async fn it_waits_for_a_node_that_is_away_and_stops_nothing_more() {
 #[tokio::test]
 async fn it_pauses_if_all_nodes_are_there() {
     let world = bad_release("stop-first").await;
-    assert_eq!(run(&world, false).await, UpdateState::RollbackPaused, "{}", world.describe());
+    assert_eq!(run(&world, Some(Lack::Image)).await, UpdateState::RollbackPaused, "{}", world.describe());
+}
+
+#[tokio::test]
+async fn it_pauses_if_the_return_of_a_node_would_not_help() {
+    let world = bad_release("stop-first").await;
+    set_first_node(&world, NodeState::Unknown).await;
+    assert_eq!(run(&world, Some(Lack::HostPath)).await, UpdateState::RollbackPaused, "{}", world.describe());
 }
