@@ -54,7 +54,9 @@ pub async fn start(
             Some(failure) => {
                 VolumeEvent::Error { message: format!("volume {name} stays where it was: {}", failure.why) }
             }
-            None => VolumeEvent::Done { message: format!("Moved to {node}"), warnings: Vec::new() },
+            None => {
+                VolumeEvent::Done { message: format!("Moved to {node}"), warnings: control.warnings_after_move(&name) }
+            }
         }
     };
     let shown = state.clone();

@@ -15,7 +15,7 @@ use hoist_toolbox::chain;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ControlApi, ControlError};
-use crate::placement::moves::{has_starting_users, is_reported, tasks_with};
+use crate::placement::moves::{is_reported, starting_users, tasks_with};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The users are stopped after this many passes, or once a pass is this small or no smaller than the one before.
@@ -173,9 +173,10 @@ impl<N: VolumeNodes> Mover<'_, N> {
             tracing::warn!(volumes = ?self.moving.volumes, "a move ends before its nodes have reported its result");
         }
 
-        let restarted = store.wait_for(|tables| (!has_starting_users(tables, &self.moving)).then_some(()));
+        let VolumeMove { to, volumes, .. } = &self.moving;
+        let restarted = store.wait_for(|tables| starting_users(tables, to, volumes).is_empty().then_some(()));
         if timeout(RESTART_TIMEOUT, restarted).await.is_err() {
-            tracing::info!(volumes = ?self.moving.volumes, "a move ends before its services are ready");
+            tracing::info!(?volumes, "a move ends before its services are ready");
         }
         self.advance(MovePhase::Finishing, None, None).await
     }

@@ -147,6 +147,17 @@ impl ControlApi {
         self.inner.store.wait_for(outcome).await
     }
 
+    /// Names the services that have moved with a volume, and are not ready yet.
+    pub fn warnings_after_move(&self, name: &str) -> Vec<String> {
+        self.inner.store.view(|tables| {
+            let Some(node) = moves::location(tables, name) else { return Vec::new() };
+            let volumes = Vec::from_iter(moves::group(tables, name, node));
+
+            let warning = |service| format!("service {service} is not ready yet; see \"hoist service ps {service}\"");
+            moves::starting_users(tables, node, &volumes).into_iter().map(warning).collect()
+        })
+    }
+
     /// Returns the volumes that are to leave drained nodes, each with the nodes that could take it. Of those that move
     /// together, there is only the first.
     pub fn volumes_to_drain(&self) -> Vec<(String, Vec<Node>)> {

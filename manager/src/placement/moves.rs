@@ -43,15 +43,17 @@ pub(crate) fn is_reported(tables: &Tables, moving: &VolumeMove) -> bool {
     nodes.all(|node| moving.volumes.iter().all(|name| has_reported(node, name)))
 }
 
-/// Returns whether a service of the moved volumes has yet to start on their new node, or to pass its health check there.
-pub(crate) fn has_starting_users(tables: &Tables, moving: &VolumeMove) -> bool {
-    let services = moving.volumes.iter().flat_map(|name| users(tables, name));
+/// Returns the services with these volumes that have yet to start on a node, or to pass their health checks there.
+pub(crate) fn starting_users<'a>(tables: &'a Tables, node: &NodeId, volumes: &'a [String]) -> BTreeSet<&'a str> {
+    let services = volumes.iter().flat_map(|name| users(tables, name));
     let running = services.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running);
 
     running
         .flat_map(|service| tables.tasks_of(&service.id))
-        .filter(|task| task.desired <= TaskState::Running && task.node.as_ref().is_none_or(|node| *node == moving.to))
-        .any(|task| task.status.displayed_state() < TaskState::Running)
+        .filter(|task| task.desired <= TaskState::Running && task.node.as_ref().is_none_or(|own| own == node))
+        .filter(|task| task.status.displayed_state() < TaskState::Running)
+        .map(|task| &*task.service_name)
+        .collect()
 }
 
 /// Returns whether tasks that mount a volume have to wait for a move, a backup or a restore.
