@@ -253,9 +253,10 @@ fn trouble(tables: &Tables, job: &Job, task: &Task, several: bool) -> Option<Tas
         TaskState::Rejected if task.status.lacks_devices => {
             Some((JobState::Pending, None, of_task(task.status.error.clone().unwrap_or_else(|| state.to_string()))))
         }
-        TaskState::Rejected if may_yet_get_image(tables, job, task) => {
+        TaskState::Rejected if lacks_image_of_peer(task) => {
+            let into = if may_yet_get_image(tables, job, task) { JobState::Pending } else { JobState::Failed };
             let error = task.status.error.as_deref().unwrap_or_default();
-            Some((JobState::Pending, None, of_task(format!("no other node could send its image; {error}"))))
+            Some((into, None, of_task(format!("no other node could send its image; {error}"))))
         }
         _ if state.is_final() => {
             let why = task.status.error.clone().unwrap_or_else(|| state.to_string());
@@ -272,7 +273,7 @@ fn lacks_image_of_peer(task: &Task) -> bool {
 
 fn may_yet_get_image(tables: &Tables, job: &Job, task: &Task) -> bool {
     let is_early = job.status.failed_starts.is_none_or(|failed| failed.count < missing_image::MIN_RETRIES);
-    lacks_image_of_peer(task) && (is_early || missing_image::may_be_on_absent_node(tables, task))
+    is_early || missing_image::may_be_on_absent_node(tables, task)
 }
 
 /// Returns whether the job's script called `scontrol requeue`.

@@ -29,6 +29,12 @@ pub async fn run(cx: &Context, args: InitArgs) -> CommandResult {
     token::print_join_command(cx, &swarm, "worker").await?;
     cx.printer
         .line("To add a manager to this swarm, run 'hoist swarm join-token manager' and follow the instructions.")?;
+    if args.force_new_cluster {
+        cx.printer.warn(
+            "if this manager had been away, deploy again what was changed meanwhile. Some services wait for the other \
+             nodes: check 'hoist node ls', and remove lost ones with 'hoist node rm'",
+        );
+    }
     if args.settings.autolock == Some(true) {
         super::unlock::print_unlock_key(cx).await?;
     }
