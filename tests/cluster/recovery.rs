@@ -3,6 +3,7 @@
 mod files;
 mod guide;
 mod outdated;
+mod restored_data;
 mod sessions;
 
 use std::fs;

@@ -18,7 +18,8 @@ pub(crate) fn claim_of(task: &Task) -> Option<Claim> {
     let is_job = task.spec.container.labels.contains_key(hoist_proto::label::JOB);
 
     let owner = ClaimOwner::of(task);
-    let claim = Claim { owner, service: task.service.clone(), project: None, data, earlier: Vec::new() };
+    let claim =
+        Claim { owner, service: task.service.clone(), project: None, data, earlier: Vec::new(), generation: None };
     Some(claim).filter(|claim| !claim.is_empty() && !is_job)
 }
 

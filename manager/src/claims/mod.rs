@@ -46,6 +46,11 @@ pub(crate) fn of_slot<'a>(tables: &'a Tables, owner: &ClaimOwner) -> Option<&'a 
     of_owner(tables, owner).into_iter().find(|record| is_current(record))
 }
 
+/// Returns the generation of an owner's last restore of which the records know.
+pub(crate) fn highest_generation(tables: &Tables, owner: &ClaimOwner) -> Option<u64> {
+    of_owner(tables, owner).into_iter().filter_map(|record| record.claim.generation).max()
+}
+
 /// Returns the claims that count for the slots of the service with this name.
 pub(crate) fn of_service<'a>(tables: &'a Tables, name: &'a str) -> impl Iterator<Item = &'a Arc<ClusterClaim>> {
     tables.claims().by(RecordIndex::Service, name).filter(|record| is_current(record))

@@ -10,7 +10,7 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use super::{is_current, of_owner, on_node};
+use super::{highest_generation, is_current, of_owner, on_node};
 
 fn all_on(tables: &Tables, node: &NodeId) -> Vec<Arc<ClusterClaim>> {
     tables.claims().by(RecordIndex::Node, node.as_str()).cloned().collect()
@@ -79,7 +79,12 @@ fn write_claim(tx: &mut Tx<'_>, node: &NodeId, claim: Claim) -> Result<(), Store
     let has_rival = of_owner(tx, &owner).iter().any(|other| other.node != *node && is_current(other));
     let was_missed =
         |other: &&Arc<ClusterClaim>| other.standing == ClaimStanding::Vanished && shares_data(&other.claim, &claim);
-    let counts = owner.slot == 0 || has_arrived(tx, node, &claim) || of_owner(tx, &owner).iter().any(was_missed);
+    let was_restored = is_of_unknown_restore(tx, node, &claim);
+    if was_restored {
+        stop_elsewhere(tx, &owner, node)?;
+    }
+    let counts =
+        owner.slot == 0 || was_restored || has_arrived(tx, node, &claim) || of_owner(tx, &owner).iter().any(was_missed);
 
     match on_node(tx, &owner, node).cloned() {
         Some(known) if known.claim == claim && known.node_name == node_name => {}
@@ -96,6 +101,25 @@ fn write_claim(tx: &mut Tx<'_>, node: &NodeId, claim: Claim) -> Result<(), Store
     }
 
     if counts { make_current(tx, &owner, node) } else { Ok(()) }
+}
+
+/// Returns whether the owner's data was restored on this node, and a recovery has lost the record of that.
+fn is_of_unknown_restore(tables: &Tables, node: &NodeId, claim: &Claim) -> bool {
+    let was_in_recovery = tables.nodes().get(node).is_some_and(|node| node.status.was_in_recovery);
+    was_in_recovery && claim.owner.slot != 0 && claim.generation > highest_generation(tables, &claim.owner)
+}
+
+/// Stops an owner's tasks on all other nodes.
+fn stop_elsewhere(tx: &mut Tx<'_>, owner: &ClaimOwner, node: &NodeId) -> Result<(), StoreError> {
+    let Some(service) = tx.services().named(&owner.service_name) else { return Ok(()) };
+    let wanted = tx.tasks_of(&service.id).filter(|task| task.slot == owner.slot && task.desired <= TaskState::Running);
+    let elsewhere = wanted.filter(|task| task.node.as_ref().is_some_and(|other| other != node));
+
+    for task in elsewhere.cloned().collect::<Vec<_>>() {
+        tracing::warn!(task = task.name, %node, "a task is to stop, because its data was restored on another node");
+        tx.modify::<Task>(&task.id, |task| task.desired = TaskState::Shutdown)?;
+    }
+    Ok(())
 }
 
 /// Returns whether an owner belongs on a node now, because its task or its volume has been sent there. Otherwise its claim

@@ -43,7 +43,10 @@ pub(crate) fn begin_generation(tx: &mut Tx<'_>, node: &NodeId, generation: u64) 
 
     // The log of a manager that was away can be as far behind as a snapshot.
     for id in tx.nodes().iter().map(|node| node.id.clone()).collect::<Vec<_>>() {
-        tx.modify::<Node>(&id, |node| node.status.may_run_unknown_tasks = true)?;
+        tx.modify::<Node>(&id, |node| {
+            node.status.may_run_unknown_tasks = true;
+            node.status.was_in_recovery = true;
+        })?;
     }
 
     drop_managers_but(tx, node)

@@ -58,6 +58,7 @@ pub(super) fn note_holder(tx: &mut Tx<'_>, name: &str, node: &NodeId) -> Result<
         volume.nodes.push(node.clone());
     }
     volume.vanished_from = None;
+    volume.foreign_on.retain(|other| other != node);
     volume.replaced_on.retain(|other| other != node);
     tx.put(volume)
 }

@@ -16,7 +16,10 @@ use crate::{
     claims,
     jobs::{recovered_sessions, sessions},
     peers,
-    placement::inventory::{self, InventoryOccasion},
+    placement::{
+        generations,
+        inventory::{self, InventoryOccasion},
+    },
 };
 
 const REJOINED_MESSAGE: &str = "the machine has rejoined as another node";
@@ -74,6 +77,9 @@ impl NodeRegistration {
         let Some(found) = self.inventory else { return Ok(()) };
         for former in self.former_ids.iter().filter(|former| is_first && *former != node) {
             take_place_of(tx, node, former)?;
+            if tx.nodes().get(former).is_some_and(|former| former.status.was_in_recovery) {
+                tx.modify::<Node>(node, |node| node.status.was_in_recovery = true)?;
+            }
             inventory::inherit(tx, node, former, &found.volumes)?;
             claims::record::inherit(tx, node, former)?;
             sessions::inherit(tx, node, former)?;
@@ -82,11 +88,23 @@ impl NodeRegistration {
             take_place_of(tx, node, former)?;
         }
         write_inventory(tx, node, found, InventoryOccasion::Registration)?;
+        if is_first {
+            rank_volumes_of_new_node(tx, node, &self.former_ids)?;
+        }
         self.session_files.iter().try_for_each(|files| recovered_sessions::adopt_if_later(tx, node, files))?;
 
         // Tasks can be placed on the node from this write on, which is before its first report of claims.
         self.claim_owners.map_or(Ok(()), |owners| claims::record::keep_only(tx, node, owners))
     }
+}
+
+fn rank_volumes_of_new_node(tx: &mut Tx<'_>, node: &NodeId, former_ids: &[NodeId]) -> Result<(), StoreError> {
+    if tx.nodes().get(node).is_some_and(|node| node.status.was_in_recovery) {
+        return generations::replace_outdated(tx);
+    }
+
+    let was_member = former_ids.iter().any(|former| former != node && tx.nodes().get(former).is_some());
+    if was_member { Ok(()) } else { generations::disregard_those_of(tx, node) }
 }
 
 /// A standalone machine with another name may be a copy, which must not take the original's backups for its own.
@@ -143,7 +161,7 @@ pub(super) fn write_inventory(
     }
     inventory::record(tx, node, &found.volumes, occasion)?;
     inventory::record_empty(tx, node, &found.empty_volumes)?;
-    inventory::record_generations(tx, node, &json::from_slice(&found.volume_generations).unwrap_or_default())?;
+    generations::record(tx, node, &json::from_slice(&found.volume_generations).unwrap_or_default())?;
     inventory::record_settings(tx, node, &json::from_slice(&found.volume_settings).unwrap_or_default())
 }
 
@@ -211,7 +229,8 @@ mod tests {
             let kind = DataKind::AnonymousVolume;
             let data = vec![WrittenData { kind, source: "moved".into(), target: "/data".into(), is_shared: false }];
             let (owner, service) = (ClaimOwner::of(&task), task.service.clone());
-            let claim = Claim { owner, service, project: Some("demo".into()), data, earlier: Vec::new() };
+            let claim =
+                Claim { owner, service, project: Some("demo".into()), data, earlier: Vec::new(), generation: None };
             claims::record::write_report(tx, &node, ClaimReport { changed: vec![claim], ..ClaimReport::default() })?;
 
             let request = SessionRequest {

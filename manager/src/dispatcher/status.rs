@@ -10,7 +10,7 @@ use hoist_store::{Store, StoreError};
 use hoist_toolbox::json;
 use tonic::Status;
 
-use crate::placement::checkpoints;
+use crate::placement::{checkpoints, generations};
 
 pub(crate) fn decode(updates: Vec<TaskStatusUpdate>) -> Result<Vec<(TaskId, TaskStatus)>, Status> {
     updates
@@ -54,12 +54,15 @@ pub(crate) async fn write(store: &Store, node: &NodeId, updates: Vec<(TaskId, Ta
         .await
 }
 
-/// Records that a node runs nothing from after a restored snapshot. If that fails, its next heartbeat tries again.
+/// Records that a node runs nothing that a recovery has lost sight of. If that fails, its next heartbeat tries again.
 pub(super) async fn note_only_known_tasks(store: &Store, node: &NodeId) {
     if store.view(|tables| tables.nodes().get(node).is_some_and(|node| node.status.may_run_unknown_tasks)) {
-        let written =
-            store.update(|tx| tx.modify::<Node>(node, |node| node.status.may_run_unknown_tasks = false)).await;
-        tracing::info!(%node, ?written, "a node has stopped the tasks that the restored snapshot does not have");
+        let write = store.update(|tx| {
+            tx.modify::<Node>(node, |node| node.status.may_run_unknown_tasks = false)?;
+            generations::replace_outdated(tx)
+        });
+        let written = write.await;
+        tracing::info!(%node, ?written, "a node has stopped the tasks that the recovered state does not have");
     }
 }
 

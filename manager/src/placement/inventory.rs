@@ -1,9 +1,6 @@
 //! Tracks which nodes have which volumes, and which volumes and images the cluster needs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
     id::NodeId,
@@ -147,21 +144,6 @@ pub(crate) fn adopt_replacements(tx: &mut Tx<'_>, name: &str) -> Result<(), Stor
     claims::record::end_lost(tx, |_, data| data.source == name).map(drop)
 }
 
-/// Records how often a node's volumes have been moved or restored.
-pub(crate) fn record_generations(
-    tx: &mut Tx<'_>,
-    node: &NodeId,
-    generations: &BTreeMap<String, u64>,
-) -> Result<(), StoreError> {
-    for (name, generation) in generations {
-        let is_news = |volume: &&Arc<ClusterVolume>| volume.generations.get(node) != Some(generation);
-        if let Some(id) = tx.volumes().named(name).filter(is_news).map(|volume| volume.id.clone()) {
-            tx.modify::<ClusterVolume>(&id, |volume| _ = volume.generations.insert(node.clone(), *generation))?;
-        }
-    }
-    Ok(())
-}
-
 /// Lets a rejoined machine take the place of its former node, for the volumes that it still has.
 pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
     let inherited =
@@ -169,7 +151,7 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
     for id in inherited.map(|volume| volume.id.clone()).collect::<Vec<_>>() {
         tx.modify::<ClusterVolume>(&id, |volume| {
             volume.nodes.retain(|other| other != node);
-            let mentions = volume.nodes.iter_mut().chain(&mut volume.replaced_on);
+            let mentions = volume.nodes.iter_mut().chain(&mut volume.replaced_on).chain(&mut volume.foreign_on);
             mentions.filter(|other| *other == former).for_each(|other| *other = node.clone());
         })?;
     }

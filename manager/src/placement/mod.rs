@@ -3,6 +3,7 @@
 //! - `affinity` keeps a task beside the container whose namespaces or mounts it shares, and near its last container.
 //! - `data` keeps it with all that its slot has written; `volumes` is the part about named volumes, which tasks share.
 //! - `inventory` knows which nodes have which volumes, and which volumes and images are needed.
+//! - `generations` decides which copy of a volume counts, where the nodes know more than the records.
 //! - `moves` knows which volumes are being moved, and which leave a node that is drained.
 //! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
 //! - `overlap` finds out whether a task can start beside the one that it replaces.
@@ -11,6 +12,7 @@
 mod affinity;
 pub(crate) mod checkpoints;
 pub(crate) mod data;
+pub(crate) mod generations;
 pub(crate) mod inventory;
 pub(crate) mod moves;
 mod overlap;

@@ -365,6 +365,7 @@ pub(crate) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &
         empty_on: Vec::new(),
         unreported_by: Vec::new(),
         replaced_on: Vec::new(),
+        foreign_on: Vec::new(),
     }
 }
 

@@ -87,6 +87,9 @@ pub struct Claim {
     /// What containers before that could write to, the latest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<WrittenData>,
+    /// A restore makes this higher than in the owner's claims on all other nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
 }
 
 impl Claim {
@@ -104,6 +107,7 @@ impl Claim {
             project: labels.get(label::PROJECT).cloned(),
             data: Vec::new(),
             earlier: Vec::new(),
+            generation: None,
         })
     }
 
@@ -112,6 +116,7 @@ impl Claim {
     pub fn after(mut self, last: &Self) -> Self {
         let others = last.all_data().filter(|old| !self.data.iter().any(|new| new.replaces(old)));
         self.earlier = others.take(MAX_EARLIER_DATA).cloned().collect();
+        self.generation = last.generation;
         self
     }
 
@@ -390,7 +395,7 @@ mod tests {
 
     fn claim(data: Vec<WrittenData>) -> Claim {
         let owner = ClaimOwner { service_name: "db".into(), slot: 1 };
-        Claim { owner, service: ServiceId::random(), project: None, data, earlier: Vec::new() }
+        Claim { owner, service: ServiceId::random(), project: None, data, earlier: Vec::new(), generation: None }
     }
 
     #[test]

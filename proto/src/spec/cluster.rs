@@ -162,6 +162,9 @@ pub struct NodeStatus {
     /// Whether the cluster was recovered, and the node has yet to report that it has stopped the tasks which that has lost.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_run_unknown_tasks: bool,
+    /// Whether its machine was a member at a recovery, so that its disk may know of restores that the records lack.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_in_recovery: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -244,6 +247,9 @@ pub struct ClusterVolume {
     /// name when its node is back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced_on: Vec<NodeId>,
+    /// The nodes that have brought a volume of this name along when they joined. Its generation is another cluster's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_on: Vec<NodeId>,
     /// The nodes on which it has been created, but has neither files nor a claim.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub empty_on: Vec<NodeId>,

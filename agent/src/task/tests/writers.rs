@@ -32,7 +32,14 @@ const STOP_TIME: Duration = Duration::from_secs(10);
 
 fn claim_of(task: &Task) -> Claim {
     let service = task.service.clone();
-    Claim { owner: ClaimOwner::of(task), service, project: None, data: Vec::new(), earlier: Vec::new() }
+    Claim {
+        owner: ClaimOwner::of(task),
+        service,
+        project: None,
+        data: Vec::new(),
+        earlier: Vec::new(),
+        generation: None,
+    }
 }
 
 /// All its containers write to the same data.

@@ -163,6 +163,7 @@ impl VolumeStore {
             entry.claim.retain(|old| !arrived.all_data().any(|new| new.replaces(old)));
             entry.claim.data.extend(arrived.data.iter().cloned());
             entry.claim.earlier.extend(arrived.earlier.iter().cloned());
+            entry.claim.generation = entry.claim.generation.max(arrived.generation);
             entry.marks.extend(marks);
             Some(entry)
         });

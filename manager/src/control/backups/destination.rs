@@ -16,7 +16,7 @@ use crate::{
     claims,
     control::ControlError,
     placement::{checkpoints, inventory, moves},
-    tasks::node_name,
+    tasks::{node_argument, node_name},
 };
 
 fn is_up(tables: &Tables, node: &NodeId) -> bool {
@@ -225,6 +225,7 @@ impl RestorePlanner<'_> {
                 is_shared: false,
             }],
             earlier: Vec::new(),
+            generation: Some(claims::highest_generation(tables, &owner.replica).unwrap_or_default() + 1),
         };
 
         RestoreDestination {
@@ -298,6 +299,35 @@ impl RestorePlanner<'_> {
         }
         Ok(())
     }
+}
+
+/// Names the volumes that a restore has left on another node, and for which their services go on waiting.
+pub(super) fn volumes_elsewhere(tables: &Tables, restored: &RestoredPart) -> Vec<String> {
+    let part = &restored.snapshot.note.part;
+    let records = part.owners.iter().filter_map(|owner| claim_of(tables, part, owner));
+    let mut warnings = Vec::new();
+
+    for record in records.filter(|record| restored.is_in_place && record.node != restored.node) {
+        let Some(service) = existing_service(tables, &record.claim.owner.service_name) else { continue };
+        let is_awaited = |data: &&WrittenData| {
+            let has_arrived = inventory::holders(tables, &data.source).any(|node| *node == restored.node);
+            let is_needed = !data.is_shared && ClaimScope::of_service(&service.spec).covers(data);
+            data.kind == DataKind::Volume && is_needed && !has_arrived
+        };
+        let removal = match tables.nodes().get(&record.node) {
+            Some(_) => format!("hoist node rm {} && ", node_argument(tables, &record.node)),
+            None => String::new(),
+        };
+
+        warnings.extend(record.claim.data.iter().filter(is_awaited).map(|data| {
+            format!(
+                "service {} still waits for its {data} of node {}; restore that too, or start without it: \
+                 {removal}hoist volume forget {}",
+                service.spec.name, record.node_name, data.source
+            )
+        }));
+    }
+    warnings
 }
 
 /// A node only knows its own writers of a path on a shared file system.

@@ -14,7 +14,7 @@ use hoist_store::{StoreError, Tx};
 use hoist_toolbox::chain;
 
 use super::{
-    destination::{check_no_remote_writer, owner_tasks},
+    destination::{check_no_remote_writer, owner_tasks, volumes_elsewhere},
     jobs,
     runner::{JobRun, RETRY_DELAY, abandonment},
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older},
@@ -93,6 +93,10 @@ impl<N: BackupNodes> JobRun<'_, N> {
                 }
             }
 
+            if failures.is_empty() {
+                let parts = by_node.values().flatten();
+                job.warnings.extend(parts.flat_map(|part| volumes_elsewhere(tx, part)).collect::<BTreeSet<_>>());
+            }
             if let BackupWork::Restore { omission, .. } = &job.work {
                 failures.extend(omission.clone());
             }

@@ -85,6 +85,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     empty_on: Vec::new(),
                     unreported_by: Vec::new(),
                     replaced_on: Vec::new(),
+                    foreign_on: Vec::new(),
                 };
                 let id = volume.id.clone();
                 if !wanted.external {

@@ -75,7 +75,8 @@ async fn claim(world: &TestControlPlane, service: &str, kind: DataKind, source: 
         let data = vec![WrittenData { kind, source: source.into(), target: "/data".into(), is_shared: false }];
 
         let owner = ClaimOwner { service_name: service.into(), slot: 1 };
-        let claim = Claim { owner, service: id, project: Some("demo".into()), data, earlier: Vec::new() };
+        let claim =
+            Claim { owner, service: id, project: Some("demo".into()), data, earlier: Vec::new(), generation: None };
         claims::record::write_report(tx, &node, ClaimReport { changed: vec![claim], ..ClaimReport::default() })
     };
     world.store.update(write).await.unwrap();

@@ -19,7 +19,14 @@ impl Node {
         let root = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let store = VolumeStore::open(root.path()).unwrap();
         let owner = ClaimOwner { service_name: "shop_db".into(), slot: 1 };
-        let claimant = Claim { owner, service: ServiceId::random(), project: None, data: vec![], earlier: vec![] };
+        let claimant = Claim {
+            owner,
+            service: ServiceId::random(),
+            project: None,
+            data: vec![],
+            earlier: vec![],
+            generation: None,
+        };
         Self { root, store, claimant }
     }
 

@@ -1,0 +1,88 @@
+//! Which copy of a volume counts. Each move and restore raises a generation that is stored with the files, so it outlasts
+//! a recovery from older records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hoist_proto::{
+    id::NodeId,
+    spec::{ClaimScope, ClusterClaim, ClusterVolume, NodeState},
+};
+use hoist_store::{StoreError, Tables, Tx};
+
+use super::{inventory, moves};
+use crate::claims;
+
+/// Records how often a node's volumes have been moved or restored.
+pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, generations: &BTreeMap<String, u64>) -> Result<(), StoreError> {
+    let is_gone = |volume: &ClusterVolume| volume.foreign_on.contains(node) && !volume.nodes.contains(node);
+    for volume in tx.volumes().iter().filter(|volume| is_gone(volume)).cloned().collect::<Vec<_>>() {
+        tx.modify::<ClusterVolume>(&volume.id, |volume| volume.foreign_on.retain(|other| other != node))?;
+    }
+
+    for (name, generation) in generations {
+        let Some(volume) = tx.volumes().named(name).cloned() else { continue };
+        if volume.generations.get(node) != Some(generation) && !volume.foreign_on.contains(node) {
+            tx.modify::<ClusterVolume>(&volume.id, |volume| _ = volume.generations.insert(node.clone(), *generation))?;
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the volumes of a machine that is new to the cluster from outdating those in use: it may be the spare on which a
+/// recovery was rehearsed.
+pub(crate) fn disregard_those_of(tx: &mut Tx<'_>, newcomer: &NodeId) -> Result<(), StoreError> {
+    let is_up = |id: &NodeId| tx.nodes().get(id).is_some_and(|node| node.status.state != NodeState::Down);
+    let is_used_elsewhere = |volume: &ClusterVolume| {
+        claims::on_source(tx, &volume.spec.name).iter().any(|record| record.node != *newcomer && is_up(&record.node))
+    };
+    let brought = tx.volumes().iter().filter(|volume| volume.generations.contains_key(newcomer));
+
+    for volume in brought.filter(|volume| is_used_elsewhere(volume)).cloned().collect::<Vec<_>>() {
+        tracing::warn!(volume = volume.spec.name, node = %newcomer, "a new node's copy of a volume does not count");
+        tx.modify::<ClusterVolume>(&volume.id, |volume| {
+            volume.generations.remove(newcomer);
+            volume.foreign_on.push(newcomer.clone());
+        })?;
+    }
+    Ok(())
+}
+
+/// Takes services off the copies that a restore has replaced, if a recovery has lost the record of that.
+pub(crate) fn replace_outdated(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+    let restored = tx.volumes().iter().filter(|volume| !volume.generations.is_empty());
+    let outdated = restored.filter_map(|volume| Some((volume.clone(), outdated_copy_in_use(tx, volume)?.clone())));
+
+    for (volume, node) in outdated.collect::<Vec<_>>() {
+        tracing::warn!(volume = volume.spec.name, %node, "a volume was replaced by a restore on another node");
+        tx.modify::<ClusterVolume>(&volume.id, |volume| volume.replaced_on.push(node.clone()))?;
+        moves::stop_users(tx, &node, std::slice::from_ref(&volume.spec.name))?;
+    }
+    Ok(())
+}
+
+fn outdated_copy_in_use<'a>(tables: &'a Tables, volume: &ClusterVolume) -> Option<&'a NodeId> {
+    let name = &volume.spec.name;
+    let latest = tables.nodes().get(inventory::holders(tables, name).next_back()?)?;
+    if !latest.status.was_in_recovery || moves::move_of(tables, name).is_some() {
+        return None;
+    }
+
+    // Replicas on several nodes each have a copy of their own.
+    let records = claims::on_source(tables, name);
+    let mut nodes: BTreeSet<&NodeId> = records.iter().map(|record| &record.node).collect();
+    let used = nodes.pop_first().filter(|_| nodes.is_empty())?;
+    if !records.iter().all(|record| follows_its_volumes(tables, record)) {
+        return None;
+    }
+
+    // Until its node has reported, the copy in use may be of a still later restore.
+    let has_reported = !tables.nodes().get(used)?.status.may_run_unknown_tasks;
+    let is_there = inventory::holders(tables, name).any(|node| node == used);
+    (has_reported && is_there && claims::is_outdated(tables, name, used)).then_some(used)
+}
+
+fn follows_its_volumes(tables: &Tables, record: &ClusterClaim) -> bool {
+    let owner = &record.claim.owner;
+    let service = tables.services().named(&owner.service_name);
+    owner.slot != 0 && service.is_none_or(|service| ClaimScope::of_service(&service.spec) != ClaimScope::Nothing)
+}

@@ -1,0 +1,103 @@
+//! Which copy counts after data was restored on a second machine.
+
+use super::{guide::join_again, wait_for_node};
+use crate::support::{
+    shop::{DATABASE_YAML, ShopLab},
+    wait_until,
+};
+
+/// A database on `w1` with a backup, and an idle `w2`.
+fn backed_up(mounts: &str) -> ShopLab {
+    let shop = ShopLab::new(1, 2);
+    shop.m1("backup target add offsite $PWD/offsite >offsite.key; hoist node update --availability pause w2").ok();
+
+    let file = DATABASE_YAML.replace("'data:/data'", mounts).replace("{data: {}}", "{data: {}, cache: {}}");
+    shop.up(&format!("{file}x-hoist-backup: {{to: offsite, exclude: [/cache]}}")).ok();
+    shop.rows();
+    shop.m1("backup run shop_db; hoist node update --availability active w2").ok();
+    shop
+}
+
+/// Returns the restore's warnings.
+fn restore_on_w2(shop: &ShopLab) -> String {
+    shop.lab(&["kill", "w1"]).ok();
+    shop.wait_until_down("w1");
+    shop.m1("backup restore shop_db --node w2 2>&1").ok()
+}
+
+fn write_later_rows(shop: &ShopLab) {
+    assert!(wait_until(|| shop.shell("m1", "echo later | hoist compose exec -T db tee /data/rows").code == 0));
+}
+
+/// Brings the database back on its former data, until `return_of_w2` shows the managers that it was restored since.
+fn a_restore_outlasts_an_older_snapshot(mounts: &str, return_of_w2: impl Fn(&ShopLab)) {
+    let shop = backed_up(mounts);
+    let first_rows = shop.rows();
+    shop.m1("swarm snapshot save --quiet snapshot >key").ok();
+    restore_on_w2(&shop);
+    write_later_rows(&shop);
+
+    shop.lab(&["cut", "w2"]).ok();
+    shop.m1("swarm leave --force; hoist swarm snapshot restore --advertise-addr 10.213.0.1 snapshot <key").ok();
+    shop.lab(&["start", "w1"]).ok();
+    assert_eq!(shop.rows(), first_rows);
+
+    return_of_w2(&shop);
+    assert!(wait_until(|| shop.rows() == "later\n"));
+    assert_eq!(shop.at("w1", "ps -q").ok(), "");
+    assert_eq!(shop.shell("m1", "cat d/lab/lab/w1/volumes/*/_data/rows").ok(), first_rows);
+}
+
+fn reconnect(shop: &ShopLab) {
+    shop.lab(&["heal"]).ok();
+}
+
+#[test]
+fn the_restore_of_a_named_volume_outlasts_an_older_snapshot() {
+    a_restore_outlasts_an_older_snapshot("'data:/data'", reconnect);
+}
+
+#[test]
+fn the_restore_of_an_anonymous_volume_outlasts_an_older_snapshot() {
+    a_restore_outlasts_an_older_snapshot("/data", reconnect);
+}
+
+#[test]
+fn a_restore_also_counts_if_its_machine_joins_again() {
+    a_restore_outlasts_an_older_snapshot("'data:/data', /index", |shop| {
+        shop.at("w2", "swarm leave --force").ok();
+        reconnect(shop);
+        shop.join("w2");
+    });
+}
+
+#[test]
+fn the_copy_of_a_rehearsal_does_not_count_when_its_machine_joins() {
+    let shop = backed_up("'data:/data'");
+    write_later_rows(&shop);
+    shop.at("w2", "swarm leave").ok();
+    shop.m1("node rm --force w2").ok();
+    shop.at("w2", "backup target add offsite $PWD/offsite --key-stdin <offsite.key; hoist backup restore shop_data")
+        .ok();
+
+    let check = || {
+        wait_for_node(&shop, "w2 Ready");
+        shop.m1("up -d --force-recreate --wait").ok();
+        assert_eq!(shop.rows(), "later\n");
+    };
+    shop.join("w2");
+    check();
+    join_again(&shop, "w2", "worker");
+    check();
+}
+
+#[test]
+fn a_restore_says_how_to_go_on_without_an_excluded_volume() {
+    let shop = backed_up("'data:/data', 'cache:/cache'");
+    let rows = shop.rows();
+
+    let said = restore_on_w2(&shop);
+    let advice = said.lines().find_map(|line| Some(line.split_once("start without it: ")?.1));
+    shop.shell("m1", advice.expect(&said)).ok();
+    assert_eq!(shop.rows(), rows);
+}
