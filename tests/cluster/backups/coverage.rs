@@ -76,6 +76,12 @@ fn a_spare_machine_restores_into_its_own_directory() {
     shell(&spare, "hoist compose create; hoist backup restore shop").ok();
     assert_eq!(notes(&spare), "older\n".repeat(3));
     assert_eq!(notes(&production), "newer\n".repeat(3));
+
+    write_notes(&spare, "rehearsed");
+    shell(&spare, "hoist backup run shop").ok();
+    let said = shell(&production, "hoist compose stop; hoist backup restore shop 2>&1").ok();
+    assert!(said.contains("is from another cluster"), "{said}");
+    assert_eq!(notes(&production), "older\n".repeat(3));
 }
 
 #[test]

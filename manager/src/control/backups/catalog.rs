@@ -170,7 +170,25 @@ impl Catalog {
             }
             choice.take(chosen);
         }
+
+        choice.warnings.extend(self.newer_of_other_origin(&choice.entries));
         Ok(choice)
+    }
+
+    /// Nothing tells the backups of a rehearsal from those that this cluster has made in a generation that it has forgotten.
+    fn newer_of_other_origin(&self, chosen: &[CatalogEntry]) -> Option<String> {
+        let own = chosen.iter().filter(|entry| entry.is_own);
+        let moments: HashMap<String, Timestamp> =
+            own.map(|entry| (entry.part().series(), entry.set().moment)).collect();
+
+        let mut others = self.entries.iter().filter(|entry| !entry.is_own && entry.is_good());
+        let newer =
+            others.rfind(|entry| moments.get(&entry.part().series()).is_some_and(|own| entry.set().moment > *own))?;
+        Some(format!(
+            "the newer backup {:.8} of {} is from another cluster, or from before a recovery; to take it, name its id",
+            newer.snapshot.id,
+            newer.part().series()
+        ))
     }
 
     /// Never guesses between two clusters: one of them may be a rehearsal.
