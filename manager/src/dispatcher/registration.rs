@@ -80,7 +80,7 @@ impl NodeRegistration {
             if tx.nodes().get(former).is_some_and(|former| former.status.was_in_recovery) {
                 tx.modify::<Node>(node, |node| node.status.was_in_recovery = true)?;
             }
-            inventory::inherit(tx, node, former, &found.volumes)?;
+            inventory::inherit(tx, node, former)?;
             claims::record::inherit(tx, node, former)?;
             sessions::inherit(tx, node, former)?;
         }

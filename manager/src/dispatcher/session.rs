@@ -113,13 +113,13 @@ impl Dispatcher {
                     }
                     return Ok(Err(SessionRefusal::Protocol(why)));
                 }
-                registration.write(tx, node)?;
                 tx.modify::<Node>(node, |node| {
                     node.status.state = NodeState::Ready;
                     node.status.message = String::new();
                     node.status.since = now;
                     node.status.late = false;
                 })?;
+                registration.write(tx, node)?;
                 Ok(Ok(()))
             })
             .await;

@@ -7,7 +7,7 @@ use hoist_proto::{
     id::NodeId,
     spec::{ClaimScope, ClusterClaim, ClusterVolume, NodeState},
 };
-use hoist_store::{StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::{inventory, moves};
 use crate::claims;
@@ -47,10 +47,11 @@ pub(crate) fn disregard_those_of(tx: &mut Tx<'_>, newcomer: &NodeId) -> Result<(
     Ok(())
 }
 
-/// Takes services off the copies that a restore has replaced, if a recovery has lost the record of that.
+/// Gives up the copies that a restore has replaced, if a recovery has lost the record of that.
 pub(crate) fn replace_outdated(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let restored = tx.volumes().iter().filter(|volume| !volume.generations.is_empty());
-    let outdated = restored.filter_map(|volume| Some((volume.clone(), outdated_copy_in_use(tx, volume)?.clone())));
+    let outdated =
+        restored.flat_map(|volume| outdated_copies(tx, volume).into_iter().map(|node| (volume.clone(), node)));
 
     for (volume, node) in outdated.collect::<Vec<_>>() {
         tracing::warn!(volume = volume.spec.name, %node, "a volume was replaced by a restore on another node");
@@ -60,25 +61,31 @@ pub(crate) fn replace_outdated(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn outdated_copy_in_use<'a>(tables: &'a Tables, volume: &ClusterVolume) -> Option<&'a NodeId> {
+fn outdated_copies(tables: &Tables, volume: &ClusterVolume) -> Vec<NodeId> {
     let name = &volume.spec.name;
-    let latest = tables.nodes().get(inventory::holders(tables, name).next_back()?)?;
-    if !latest.status.was_in_recovery || moves::move_of(tables, name).is_some() {
-        return None;
+    let holders = || inventory::holders(tables, name).filter_map(|id| tables.nodes().get(id));
+    let is_recovered = holders().next_back().is_some_and(|latest| latest.status.was_in_recovery);
+    if !is_recovered || moves::move_of(tables, name).is_some() || !is_single(tables, name) {
+        return Vec::new();
     }
 
-    // Replicas on several nodes each have a copy of their own.
+    // Until its node has reported, a copy may be that of a still later restore.
+    let reported = holders().filter(|node| node.status.was_in_recovery && !node.status.may_run_unknown_tasks);
+    let has_counted = |node: &NodeId| {
+        let is_claimed = tables.claims().by(RecordIndex::Source, name).any(|record| record.node == *node);
+        (is_claimed || volume.generations.contains_key(node)) && !volume.foreign_on.contains(node)
+    };
+    reported
+        .map(|node| node.id.clone())
+        .filter(|node| has_counted(node) && claims::is_outdated(tables, name, node))
+        .collect()
+}
+
+/// Returns whether the services of a volume need one copy of it. Replicas on several nodes each have their own.
+fn is_single(tables: &Tables, name: &str) -> bool {
     let records = claims::on_source(tables, name);
-    let mut nodes: BTreeSet<&NodeId> = records.iter().map(|record| &record.node).collect();
-    let used = nodes.pop_first().filter(|_| nodes.is_empty())?;
-    if !records.iter().all(|record| follows_its_volumes(tables, record)) {
-        return None;
-    }
-
-    // Until its node has reported, the copy in use may be of a still later restore.
-    let has_reported = !tables.nodes().get(used)?.status.may_run_unknown_tasks;
-    let is_there = inventory::holders(tables, name).any(|node| node == used);
-    (has_reported && is_there && claims::is_outdated(tables, name, used)).then_some(used)
+    let nodes: BTreeSet<&NodeId> = records.iter().map(|record| &record.node).collect();
+    nodes.len() == 1 && records.iter().all(|record| follows_its_volumes(tables, record))
 }
 
 fn follows_its_volumes(tables: &Tables, record: &ClusterClaim) -> bool {

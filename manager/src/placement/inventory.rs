@@ -126,7 +126,10 @@ pub(crate) fn is_replaceable(tables: &Tables, name: &str, node: &NodeId) -> bool
     let is_empty = |other: &NodeId| tables.volumes().named(name).is_some_and(|volume| volume.empty_on.contains(other));
     let is_unclaimed =
         |other: &NodeId| tables.claims().by(RecordIndex::Source, name).all(|record| record.node != *other);
-    holders(tables, name).any(|other| other != node && is_unclaimed(other) && !is_empty(other))
+    // The records of any other may be from before a move.
+    let is_ready = |other: &NodeId| tables.nodes().get(other).is_some_and(|node| node.status.state == NodeState::Ready);
+
+    holders(tables, name).any(|other| other != node && is_ready(other) && is_unclaimed(other) && !is_empty(other))
 }
 
 /// Lets such a volume take the place of the one of a removed node.
@@ -144,10 +147,9 @@ pub(crate) fn adopt_replacements(tx: &mut Tx<'_>, name: &str) -> Result<(), Stor
     claims::record::end_lost(tx, |_, data| data.source == name).map(drop)
 }
 
-/// Lets a rejoined machine take the place of its former node, for the volumes that it still has.
-pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
-    let inherited =
-        volumes.iter().filter_map(|name| tx.volumes().named(name)).filter(|volume| volume.nodes.contains(former));
+/// Lets a rejoined machine take the place of its former node. Its list of volumes then shows which of them have vanished.
+pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), StoreError> {
+    let inherited = tx.volumes().iter().filter(|volume| volume.nodes.contains(former));
     for id in inherited.map(|volume| volume.id.clone()).collect::<Vec<_>>() {
         tx.modify::<ClusterVolume>(&id, |volume| {
             volume.nodes.retain(|other| other != node);

@@ -1,4 +1,4 @@
-//! Which copy counts after data was restored on a second machine.
+//! Which copy counts after data was restored on, or moved to, a second machine.
 
 use super::{guide::join_again, wait_for_node};
 use crate::support::{
@@ -25,6 +25,10 @@ fn restore_on_w2(shop: &ShopLab) -> String {
     shop.m1("backup restore shop_db --node w2 2>&1").ok()
 }
 
+fn restore_snapshot(shop: &ShopLab) {
+    shop.m1("swarm leave --force; hoist swarm snapshot restore --advertise-addr 10.213.0.1 snapshot <key").ok();
+}
+
 fn write_later_rows(shop: &ShopLab) {
     assert!(wait_until(|| shop.shell("m1", "echo later | hoist compose exec -T db tee /data/rows").code == 0));
 }
@@ -38,7 +42,7 @@ fn a_restore_outlasts_an_older_snapshot(mounts: &str, return_of_w2: impl Fn(&Sho
     write_later_rows(&shop);
 
     shop.lab(&["cut", "w2"]).ok();
-    shop.m1("swarm leave --force; hoist swarm snapshot restore --advertise-addr 10.213.0.1 snapshot <key").ok();
+    restore_snapshot(&shop);
     shop.lab(&["start", "w1"]).ok();
     assert_eq!(shop.rows(), first_rows);
 
@@ -100,4 +104,41 @@ fn a_restore_says_how_to_go_on_without_an_excluded_volume() {
     let advice = said.lines().find_map(|line| Some(line.split_once("start without it: ")?.1));
     shop.shell("m1", advice.expect(&said)).ok();
     assert_eq!(shop.rows(), rows);
+}
+
+#[test]
+fn a_replaced_copy_is_set_aside_also_if_its_node_returns_last() {
+    let shop = backed_up("'data:/data'");
+    shop.m1("swarm snapshot save --quiet snapshot >key").ok();
+    restore_on_w2(&shop);
+    write_later_rows(&shop);
+
+    restore_snapshot(&shop);
+    shop.wait_for("m1", "service ps --format '{{.Node}} {{.CurrentState}}' shop_db", "w2 Running");
+    shop.lab(&["start", "w1"]).ok();
+    shop.wait_for("w1", "volume ls", "shop_data-replaced-");
+    assert_eq!(shop.rows(), "later\n");
+}
+
+#[test]
+fn the_former_id_of_a_machine_does_not_stand_for_a_volume_that_has_left_it() {
+    let shop = ShopLab::new(1, 1);
+    let former = shop.m1("info -f '{{.Swarm.NodeID}}'").ok();
+    shop.m1("node update --availability pause w1").ok();
+    shop.up(&DATABASE_YAML.replace("node.role == worker", "")).ok();
+    let rows = shop.rows();
+    shop.m1("node update --availability active w1; hoist swarm snapshot save --quiet snapshot >key").ok();
+    shop.m1("volume move shop_data w1").ok();
+
+    shop.lab(&["kill", "w1"]).ok();
+    restore_snapshot(&shop);
+    shop.wait_for("m1", "service ps --no-trunc shop_db", "is no longer on node m1");
+    shop.lab(&["start", "w1"]).ok();
+    assert_eq!(shop.rows(), rows);
+
+    shop.lab(&["kill", "w1"]).ok();
+    shop.wait_until_down("w1");
+    shop.m1(&format!("node rm w1 {former}")).ok();
+    shop.wait_for("m1", "service ps --no-trunc shop_db", "was on node w1, which was removed");
+    assert_eq!(shop.m1("ps -q").ok(), "");
 }
