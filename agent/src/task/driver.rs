@@ -202,6 +202,11 @@ impl TaskDriver {
                 NextStep::Again
             }
             TaskState::Ready if task.desired < TaskState::Running => NextStep::Wait,
+            // The saved state lags behind, so such a task may have run before a reboot, and may have moved since.
+            TaskState::Ready | TaskState::Starting if !self.worker.is_confirmed() => {
+                self.worker.wait_until_confirmed().await;
+                NextStep::Again
+            }
             // After a power cut, the restart policy would start a container that the agent does not know, and so would
             // never stop when its task has moved.
             TaskState::Ready if !self.saved.is_cancelled() && self.worker.inner.records.data_path().is_some() => {

@@ -124,12 +124,17 @@ const JUST_AFTER_REQUEST: Timestamp = Timestamp::constant(1_001, 0);
 /// Starts an agent whose predecessor exited while starting a container. Returns how often the container is started now,
 /// and the task's next state.
 async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) -> (usize, TaskState) {
-    let status = TaskStatus {
-        state: TaskState::Starting,
-        at: START_REQUESTED_AT,
-        container_id: Some(CONTAINER_ID.into()),
-        ..TaskStatus::default()
-    };
+    go_on_from(TaskState::Starting, container, started, project).await
+}
+
+async fn go_on_from(
+    state: TaskState,
+    container: TaskState,
+    started: Timestamp,
+    project: Option<&str>,
+) -> (usize, TaskState) {
+    let status =
+        TaskStatus { state, at: START_REQUESTED_AT, container_id: Some(CONTAINER_ID.into()), ..TaskStatus::default() };
     let task = Task { status, project: project.map(Into::into), ..task() };
     let id = task.id.clone();
     let assigned = SavedAssignments { format: 1, tasks: [(id.clone(), task)].into(), ..SavedAssignments::default() };
@@ -146,6 +151,9 @@ async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) 
         dispatchers: Arc::new(UnreachableDispatchers),
     };
     let agent = Agent::start_on_machine(machine.clone(), config).await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(machine.starts.load(Ordering::SeqCst), 0, "the managers could still say that the task has moved");
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     agent.stop().await;
     let saved: SavedAssignments = serde_json::from_slice(&machine.saved.lock().unwrap()).unwrap();
@@ -164,4 +172,11 @@ async fn exited_container_is_not_restarted_after_agent_restart() {
     assert_eq!(go_on(TaskState::Starting, LONG_BEFORE_REQUEST, None).await, (1, TaskState::Running));
     // Tasks of a compose project reuse their predecessor's container, which exited earlier.
     assert_eq!(go_on(TaskState::Complete, LONG_BEFORE_REQUEST, Some("shop")).await, (1, TaskState::Running));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_was_saved_before_its_start_waits_for_the_managers() {
+    for saved in [TaskState::Ready, TaskState::Starting] {
+        assert_eq!(go_on_from(saved, TaskState::Starting, LONG_BEFORE_REQUEST, None).await, (1, TaskState::Running));
+    }
 }
