@@ -66,6 +66,7 @@ pub(crate) async fn follow(world: Rc<SimulatedCluster>, host: HostIndex) {
                 let _: RequestOutcome<()> = told.await;
             }
             (true, true) if is_out_of_place(machine, &node) => enlist(&world, host, leader).await,
+            _ if node.status.may_run_unknown_tasks => report_no_tasks(&world, host, leader).await,
             _ => {}
         }
     }
@@ -73,6 +74,16 @@ pub(crate) async fn follow(world: Rc<SimulatedCluster>, host: HostIndex) {
 
 fn is_out_of_place(machine: &ManagerMachine, node: &Node) -> bool {
     machine.is_on() && node.raft.as_ref().is_none_or(|raft| raft.id != machine.raft_id())
+}
+
+/// Stands in for the heartbeat of an agent, which simulated managers do not have.
+async fn report_no_tasks(world: &Rc<SimulatedCluster>, host: HostIndex, leader: HostIndex) {
+    let id = &world.machines[host].node;
+    let told = send_request(world, host, leader, async |manager: ManagerHandles| {
+        let tell = |node: &mut Node| node.status.may_run_unknown_tasks = false;
+        Ok(manager.store.update(|tx| tx.modify::<Node>(id, tell)).await?)
+    });
+    let _: RequestOutcome<()> = told.await;
 }
 
 /// Requests raft membership for a manager.
