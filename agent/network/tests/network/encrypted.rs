@@ -78,6 +78,15 @@ fn by_kernel(machine: &TestMachine) -> bool {
     tunnel(machine).unwrap().ip("-d link show wg0").contains("wireguard")
 }
 
+/// A check of the firewall that is under way keeps dropped networks alive until it ends.
+fn wait_for_end_of_tunnel(machine: &TestMachine) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while tunnel(machine).unwrap().ip("-br link").contains("wg0") {
+        assert!(Instant::now() < deadline, "the tunnel outlives its daemon");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 /// Returns whether the kernel supports WireGuard.
 fn is_in_kernel() -> bool {
     let ip = |arguments: &[&str]| std::process::Command::new("ip").args(arguments).output().unwrap().status.success();
@@ -322,6 +331,7 @@ fn kernel_tunnel_survives_daemon_restart_but_userspace_tunnel_does_not() {
         let TwoNodeFixture { networks, other, near, far } = two;
         drop(networks);
         if !kernel {
+            wait_for_end_of_tunnel(&machine);
             let line = PacketCapture::listen(&other.inside, "eth0");
             assert!(!near.reaches("10.20.3.3:80"));
             assert_eq!(
