@@ -65,7 +65,7 @@ impl Containers for EngineMachine {
         let unhealthy = if status.health == HealthState::Unhealthy { status::unhealthy(&found) } else { String::new() };
         let state = &found.state;
         let (is_up, exit_code, started) = (state.status.is_up(), state.exit_code, state.started_at);
-        Some(ObservedContainer { status, is_up, exit_code, started, unhealthy })
+        Some(ObservedContainer { status, is_up, exit_code, started, finished: state.finished_at, unhealthy })
     }
 
     async fn signal(&self, id: &str, signal: &str) -> Result<(), String> {

@@ -141,6 +141,8 @@ pub struct ObservedContainer {
     pub exit_code: Option<i32>,
     /// When the container was last started.
     pub started: Option<Timestamp>,
+    /// When the container last exited.
+    pub finished: Option<Timestamp>,
     /// Why the container is unhealthy; empty otherwise.
     pub unhealthy: String,
 }

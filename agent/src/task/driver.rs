@@ -9,6 +9,7 @@ use std::{
 };
 
 use hoist_proto::{
+    clock::Timestamp,
     label,
     spec::{HealthState, RestartCondition, Task, TaskState, TaskStatus},
 };
@@ -17,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer, data::finish_announcement,
+    times,
 };
 use crate::{Machine, worker::Worker};
 
@@ -35,6 +37,8 @@ pub(crate) struct TaskDriver {
     /// Cancelled once the node's disk has the task.
     saved: CancellationToken,
     retry: Duration,
+    /// When the container exited, if that was while no agent watched it.
+    unwatched_exit: Option<Timestamp>,
     /// Whether the manager's signal has been sent.
     signalled: bool,
     pub(super) waits_for_writer_since: Option<tokio::time::Instant>,
@@ -65,6 +69,7 @@ impl TaskDriver {
             status,
             container: None,
             retry: INITIAL_RETRY_DELAY,
+            unwatched_exit: None,
             signalled: false,
             waits_for_writer_since: None,
             left_alone,
@@ -171,6 +176,23 @@ impl TaskDriver {
         // One with its name may belong to a later release, which the recovered managers do not know.
         let own = self.status.container_id.as_deref().filter(|_| task.is_recovered);
         self.container.take_if(|found| own.is_some_and(|own| found.id != own));
+
+        self.note_unwatched_end().await;
+    }
+
+    /// Finds out whether the container has ended since the last agent saw it, so that no later report, whichever step
+    /// makes it, counts the time since then as served.
+    async fn note_unwatched_end(&mut self) {
+        let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running) else {
+            return;
+        };
+        let Some(seen) = self.machine().look(&container.id, &self.status).await else { return };
+
+        if seen.status.interrupted {
+            self.status.interrupted = true;
+        } else if !seen.is_up || seen.status.restart_count > self.status.restart_count {
+            self.unwatched_exit = seen.finished;
+        }
     }
 
     async fn step(&mut self) -> NextStep {
@@ -507,16 +529,12 @@ impl TaskDriver {
 
     /// Updates the status, and reports it if it has changed.
     pub(super) fn set(&mut self, mut status: TaskStatus) {
-        if status.state != self.status.state {
-            status.at = self.worker.inner.clock.now();
+        let now = self.worker.inner.clock.now();
+        times::stamp(&mut status, &self.status, self.unwatched_exit.unwrap_or(now), now);
+        if status.state == TaskState::Running && !status.is_restarting() {
+            self.unwatched_exit = None;
         }
-        if status.restart_count > self.status.restart_count && status.served_before_restart.is_none() {
-            let served = self.status.running_since.map(|since| self.worker.inner.clock.now().duration_since(since));
-            status.served_before_restart = Some(served.and_then(|served| served.try_into().ok()).unwrap_or_default());
-        }
-        if status.is_serving() && !self.status.is_serving() {
-            status.running_since = Some(self.worker.inner.clock.now());
-        }
+
         if let Some(container) = &self.container {
             status.container_id = Some(container.id.clone());
         }

@@ -12,6 +12,7 @@ mod reboot;
 mod starting;
 #[cfg(test)]
 mod tests;
+mod times;
 
 pub use containers::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
 pub(crate) use driver::TaskDriver;

@@ -53,7 +53,7 @@ impl Containers for FakeMachine {
         let state = *self.state.lock().unwrap();
         let status = TaskStatus { state, ..before.clone() };
         let (is_up, started) = (state == TaskState::Running, Some(self.started));
-        Some(ObservedContainer { status, is_up, exit_code: None, started, unhealthy: String::new() })
+        Some(ObservedContainer { status, is_up, exit_code: None, started, finished: None, unhealthy: String::new() })
     }
 
     async fn signal(&self, _: &str, _: &str) -> Result<(), String> {

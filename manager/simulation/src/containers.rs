@@ -330,7 +330,7 @@ impl task::Containers for AgentIncarnation {
             }
         }
         let is_up = matches!(state, SimulatedContainerState::Runs(_));
-        Some(ObservedContainer { status, is_up, exit_code, started: None, unhealthy: String::new() })
+        Some(ObservedContainer { status, is_up, exit_code, started: None, finished: None, unhealthy: String::new() })
     }
 
     async fn signal(&self, _: &str, _: &str) -> Result<(), String> {

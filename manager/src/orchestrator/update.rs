@@ -301,16 +301,15 @@ fn failure(
 
 /// Whether a task failed before it had served for `monitor`; without that limit, whether it failed at all.
 fn has_failed_early(status: &TaskStatus, monitor: Duration, now: Timestamp) -> bool {
-    let is_early = |at: Timestamp| {
-        monitor.is_zero() || status.running_since.is_none_or(|since| at <= saturating_add_time(since, monitor))
-    };
+    let is_early =
+        monitor.is_zero() || status.running_since.is_none_or(|since| now <= saturating_add_time(since, monitor));
     if status.restart_count > 0 {
         // Older agents do not report how long the task had served.
         return monitor.is_zero() || status.served_before_restart.is_none_or(|served| served <= monitor);
     }
     match status.state {
-        TaskState::Failed | TaskState::Rejected => is_early(status.at),
-        TaskState::Running => status.health == HealthState::Unhealthy && is_early(now),
+        TaskState::Failed | TaskState::Rejected => monitor.is_zero() || !tasks::has_outlasted(status, monitor),
+        TaskState::Running => status.health == HealthState::Unhealthy && is_early,
         _ => false,
     }
 }

@@ -10,7 +10,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use crate::tasks::{Uptime, is_changing_image, saturating_add_time, update_config, uptime, with_rollback};
+use crate::tasks::{Uptime, has_outlasted, is_changing_image, update_config, uptime, with_rollback};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckpointStep {
@@ -86,8 +86,7 @@ fn has_been_ready(tables: &Tables, task: &Task, monitor: Duration, now: Timestam
     if status.health != HealthState::None {
         true
     } else if status.state.is_final() {
-        // When a machine went down is not known.
-        !status.interrupted && status.at > saturating_add_time(since, monitor)
+        has_outlasted(status, monitor)
     } else {
         !status.is_restarting() && uptime(tables, task, since, monitor, now) == Uptime::Reached
     }

@@ -36,7 +36,7 @@ pub(crate) use lost::{
 };
 pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
 pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_add_time, verdict};
-pub(crate) use uptime::{Uptime, uptime};
+pub(crate) use uptime::{Uptime, has_outlasted, uptime};
 
 /// Whether the task is, or was, to be replaced by one on another node.
 pub(crate) fn is_moved(task: &Task) -> bool {

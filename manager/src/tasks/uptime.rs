@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{NodeState, Task},
+    spec::{NodeState, Task, TaskState, TaskStatus},
 };
 use hoist_store::Tables;
 
@@ -35,4 +35,11 @@ pub(crate) fn uptime(tables: &Tables, task: &Task, since: Timestamp, period: Dur
     let end = begun.map(|(beginning, length)| saturating_add_time(beginning, length)).max();
 
     end.filter(|end| now < *end).map_or(Uptime::Reached, Uptime::Due)
+}
+
+/// Returns whether a task that has ended is known to have served for more than a `period`.
+pub(crate) fn has_outlasted(status: &TaskStatus, period: Duration) -> bool {
+    // When a machine went down is not known.
+    let is_end_known = !status.interrupted && status.state != TaskState::Orphaned;
+    is_end_known && status.running_since.is_some_and(|since| status.at > saturating_add_time(since, period))
 }

@@ -6,6 +6,9 @@ use crate::support::{shop::ShopLab, wait_until};
 
 const UPDATE_STATE: &str = "service inspect -f '{{.UpdateStatus.State}}' shop_db";
 
+/// Long enough for a node to save since when a task runs.
+const SAVE_TIME: Duration = Duration::from_secs(3);
+
 /// The image `broken` writes, never passes a check, and exits at its second start.
 const MIGRATING_YAML: &str = "
 services:
@@ -19,7 +22,8 @@ services:
 volumes: {data: {}}
 ";
 
-fn assert_undone_after_power_cut(file: &str, while_off: impl Fn(&ShopLab)) {
+/// Updates to the image `broken`, and calls `interrupt` once that has written. Starts the worker again afterwards.
+fn interrupted_update(file: &str, interrupt: impl Fn(&ShopLab)) -> ShopLab {
     let shop = ShopLab::new(1, 1);
     shop.m1("import -c 'ENV RELEASE=broken' root.tar broken").ok();
     shop.up(file).ok();
@@ -28,27 +32,94 @@ fn assert_undone_after_power_cut(file: &str, while_off: impl Fn(&ShopLab)) {
     thread::scope(|scope| {
         scope.spawn(|| shop.up(&file.replace("image: busybox", "image: broken")));
         shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
-        shop.lab(&["kill", "w1"]).ok();
-        while_off(&shop);
+        interrupt(&shop);
         shop.lab(&["start", "w1"]).ok();
     });
+    shop
+}
 
+fn assert_undone(shop: &ShopLab) {
     shop.wait_for("m1", UPDATE_STATE, "rollback_completed");
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}
+
+fn switch_off(shop: &ShopLab) {
+    shop.lab(&["kill", "w1"]).ok();
+}
+
+fn outlast_monitor(shop: &ShopLab) {
+    shop.wait_until_down("w1");
+    thread::sleep(Duration::from_secs(20));
+}
+
+fn switch_off_for_long(shop: &ShopLab) {
+    thread::sleep(SAVE_TIME);
+    switch_off(shop);
+    outlast_monitor(shop);
+}
+
+fn kill_daemon_and_release(shop: &ShopLab) {
+    let pid = shop.at("w1", "inspect -f '{{.State.Pid}}' shop-db-1").ok();
+    thread::sleep(SAVE_TIME);
+
+    shop.lab(&["kill", "--daemon", "w1"]).ok();
+    shop.shell("w1", &format!("kill -KILL {pid}")).ok();
+    outlast_monitor(shop);
+}
+
+fn restarting_yaml() -> String {
+    MIGRATING_YAML.replace("    init:", "    restart: always\n    init:")
 }
 
 #[test]
 fn a_reboot_does_not_complete_an_update_that_has_not_passed_its_check() {
     let check = "    healthcheck: {test: 'test -z \"$$RELEASE\"', interval: 200ms, retries: 1000}\n    init:";
-    assert_undone_after_power_cut(&MIGRATING_YAML.replace("    init:", check), |_| ());
+    assert_undone(&interrupted_update(&MIGRATING_YAML.replace("    init:", check), switch_off));
 }
 
 #[test]
 fn the_time_for_which_a_machine_is_off_does_not_make_a_release_ready() {
-    assert_undone_after_power_cut(MIGRATING_YAML, |shop| {
-        shop.wait_until_down("w1");
-        thread::sleep(Duration::from_secs(20));
+    assert_undone(&interrupted_update(MIGRATING_YAML, switch_off_for_long));
+}
+
+#[test]
+fn a_release_that_keeps_crashing_after_a_long_power_cut_is_undone() {
+    assert_undone(&interrupted_update(&restarting_yaml(), switch_off_for_long));
+}
+
+#[test]
+fn a_release_that_stays_down_after_a_long_power_cut_is_undone() {
+    let file = MIGRATING_YAML.replace("deploy: {", "deploy: {restart_policy: {condition: none}, ");
+    assert_undone(&interrupted_update(&file, switch_off_for_long));
+}
+
+#[test]
+fn a_rollback_during_a_long_power_cut_undoes_the_data() {
+    let shop = interrupted_update(MIGRATING_YAML, |shop| {
+        switch_off_for_long(shop);
+        shop.m1("service rollback --detach shop_db").ok();
     });
+    assert_undone(&shop);
+}
+
+#[test]
+fn a_release_that_exits_while_its_daemon_is_away_is_undone() {
+    assert_undone(&interrupted_update(MIGRATING_YAML, kill_daemon_and_release));
+}
+
+#[test]
+fn a_release_that_is_restarted_once_its_daemon_is_back_is_undone() {
+    let file = restarting_yaml().replace("exit 3", "true");
+    assert_undone(&interrupted_update(&file, kill_daemon_and_release));
+}
+
+#[test]
+fn a_reboot_is_no_failure_of_a_release() {
+    let shop = interrupted_update(&restarting_yaml().replace("exit 3", "true"), switch_off);
+
+    shop.wait_for("m1", UPDATE_STATE, "completed");
+    assert_eq!(shop.m1(UPDATE_STATE).ok(), "completed\n");
+    assert_eq!(shop.rows(), "good\nbroken\nbroken\n");
 }
 
 #[test]

@@ -98,7 +98,14 @@ impl Containers for SlowMachine {
     async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
         let status = TaskStatus { state: self.containers.lock().unwrap()[id].status.state, ..before.clone() };
         let is_up = status.state == TaskState::Running;
-        Some(ObservedContainer { status, is_up, exit_code: None, started: None, unhealthy: String::new() })
+        Some(ObservedContainer {
+            status,
+            is_up,
+            exit_code: None,
+            started: None,
+            finished: None,
+            unhealthy: String::new(),
+        })
     }
 
     async fn signal(&self, _: &str, _: &str) -> Result<(), String> {
