@@ -64,8 +64,9 @@ impl ClusterTrash {
 
         let mut absent = control.nodes();
         absent.retain(|node| nodes.iter().all(|asked| asked.id != node.id));
-        let warning =
-            |node: &Node| format!("node {} was not asked: it is down, or runs an older version", node.display_name());
+        let warning = |node: &Node| {
+            format!("node {} was not asked: it is down, or runs an older version (id {})", node.display_name(), node.id)
+        };
         let mut trash = Self { volumes: Vec::new(), warnings: absent.iter().map(warning).collect() };
 
         for (node, answer) in nodes.iter().zip(answers) {

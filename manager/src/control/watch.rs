@@ -372,7 +372,10 @@ fn trouble(task: &Task) -> Option<String> {
     let status = &task.status;
     match status.exit_code {
         Some(code) if status.is_restarting() && task.desired == TaskState::Running && status.error.is_none() => {
-            Some(format!("exited ({code}), restart {}", status.restart_count))
+            Some(match status.interrupted {
+                true => "its machine went down".to_owned(),
+                false => format!("exited ({code}), restart {}", status.restart_count),
+            })
         }
         // A task that is being stopped no longer reports why it failed earlier.
         _ => status.error.clone().filter(|_| task.desired <= TaskState::Running || is_stuck(task)),
