@@ -7,8 +7,8 @@
 //! - `orchestrator`, `queue`, `allocator` and `scheduler` are loops that share only the store: each reads it, decides,
 //!   and writes in one transaction. None of them calls another, and [`control`] calls none of them. They follow the
 //!   store's changes; `sweep` makes them look at everything from time to time.
-//! - `claims`, `tasks`, `jobs`, `networks`, `placement` and `revisions` contain the queries on the tables that several of
-//!   these share.
+//! - `backup_reports`, `claims`, `tasks`, `jobs`, `networks`, `placement` and `revisions` contain the queries on the
+//!   tables that several of these share.
 //! - `peers`, `leader` and `members` make several managers act as one: they handle raft's messages, leadership and
 //!   voting membership. `protocol_version` is the version that the managers use while some of them run an older binary.
 //! - [`ca`] admits nodes and issues their certificates.
@@ -19,6 +19,7 @@
 
 mod allocator;
 mod backup;
+mod backup_reports;
 pub mod ca;
 mod caller;
 mod claims;

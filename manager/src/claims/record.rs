@@ -11,6 +11,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::{highest_generation, is_current, of_owner, on_node};
+use crate::backup_reports;
 
 fn all_on(tables: &Tables, node: &NodeId) -> Vec<Arc<ClusterClaim>> {
     tables.claims().by(RecordIndex::Node, node.as_str()).cloned().collect()
@@ -23,6 +24,9 @@ pub(crate) fn write_report(
     report: ClaimReport,
 ) -> Result<BTreeSet<ServiceId>, StoreError> {
     for claim in report.changed {
+        if is_of_unknown_restore(tx, node, &claim) {
+            note_former_copies(tx, &claim.owner, node)?;
+        }
         write_claim(tx, node, claim)?;
     }
     for owner in &report.ended {
@@ -107,6 +111,18 @@ fn write_claim(tx: &mut Tx<'_>, node: &NodeId, claim: Claim) -> Result<(), Store
 fn is_of_unknown_restore(tables: &Tables, node: &NodeId, claim: &Claim) -> bool {
     let was_in_recovery = tables.nodes().get(node).is_some_and(|node| node.status.was_in_recovery);
     was_in_recovery && claim.owner.slot != 0 && claim.generation > highest_generation(tables, &claim.owner)
+}
+
+/// Keeps the backups of an owner's data on other nodes from counting for the data on this one.
+fn note_former_copies(tx: &mut Tx<'_>, owner: &ClaimOwner, node: &NodeId) -> Result<(), StoreError> {
+    let former = of_owner(tx, owner).into_iter().filter(|other| other.node != *node && is_current(other));
+
+    for record in former.cloned().collect::<Vec<_>>() {
+        for data in record.claim.data.iter().filter(|data| !data.is_shared) {
+            backup_reports::note_former_copy(tx, &record, data)?;
+        }
+    }
+    Ok(())
 }
 
 /// Stops an owner's tasks on all other nodes.

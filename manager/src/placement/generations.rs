@@ -10,7 +10,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::{inventory, moves};
-use crate::claims;
+use crate::{backup_reports, claims};
 
 /// Records how often a node's volumes have been moved or restored.
 pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, generations: &BTreeMap<String, u64>) -> Result<(), StoreError> {
@@ -55,10 +55,20 @@ pub(crate) fn replace_outdated(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 
     for (volume, node) in outdated.collect::<Vec<_>>() {
         tracing::warn!(volume = volume.spec.name, %node, "a volume was replaced by a restore on another node");
+        note_former_copy(tx, &volume.spec.name, &node)?;
         tx.modify::<ClusterVolume>(&volume.id, |volume| volume.replaced_on.push(node.clone()))?;
         moves::stop_users(tx, &node, std::slice::from_ref(&volume.spec.name))?;
     }
     Ok(())
+}
+
+/// Keeps the backups of a node's copy from counting, if services have used that copy until now.
+fn note_former_copy(tx: &mut Tx<'_>, name: &str, node: &NodeId) -> Result<(), StoreError> {
+    let in_use = claims::on_source(tx, name).into_iter().find(|record| record.node == *node);
+    let Some(record) = in_use.cloned() else { return Ok(()) };
+
+    let mut copies = record.claim.data.iter().filter(|data| data.source == name);
+    copies.try_for_each(|data| backup_reports::note_former_copy(tx, &record, data))
 }
 
 fn outdated_copies(tables: &Tables, volume: &ClusterVolume) -> Vec<NodeId> {

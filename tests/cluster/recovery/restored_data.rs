@@ -45,11 +45,27 @@ fn a_restore_outlasts_an_older_snapshot(mounts: &str, return_of_w2: impl Fn(&Sho
     restore_snapshot(&shop);
     shop.lab(&["start", "w1"]).ok();
     assert_eq!(shop.rows(), first_rows);
+    shop.m1("backup run shop_db").ok();
 
     return_of_w2(&shop);
     assert!(wait_until(|| shop.rows() == "later\n"));
     assert_eq!(shop.at("w1", "ps -q").ok(), "");
     assert_eq!(shop.shell("m1", "cat d/lab/lab/w1/volumes/*/_data/rows").ok(), first_rows);
+
+    assert_backup_is_doubted_until_the_next(&shop);
+}
+
+fn assert_backup_is_doubted_until_the_next(shop: &ShopLab) {
+    let has_last_backup = || shop.m1("compose data").ok().contains(" ago");
+    let restore_warns = || shop.m1("backup restore shop_db 2>&1").ok().contains("its former copy on node w1");
+
+    shop.m1("compose stop").ok();
+    assert!(!has_last_backup());
+    assert!(restore_warns());
+
+    shop.m1("backup run shop_db").ok();
+    assert!(has_last_backup());
+    assert!(!restore_warns());
 }
 
 fn reconnect(shop: &ShopLab) {

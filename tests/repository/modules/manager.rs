@@ -21,10 +21,11 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("protocol_version", &["retry", "sweep"]),
         // Queries on the tables.
         ("networks", &[]),
-        ("claims", &[]),
+        ("backup_reports", &[]),
+        ("claims", &["backup_reports"]),
         ("tasks", &["claims", "hash", "marks", "networks"]),
         ("revisions", &["hash"]),
-        ("placement", &["claims", "marks", "networks", "revisions", "tasks"]),
+        ("placement", &["backup_reports", "claims", "marks", "networks", "revisions", "tasks"]),
         ("routes", &["protocol_version"]),
         ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks"]),
         // The loops.
@@ -62,6 +63,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         (
             "control",
             &[
+                "backup_reports",
                 "ca",
                 "claims",
                 "deletion_orders",

@@ -23,13 +23,16 @@ use super::{
     catalog::{Catalog, Lineage},
     coverage,
     destination::owner_tasks,
-    reports::{self, ReportTopic},
     runner::JobRun,
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older, is_ready},
     subject::list,
     targets,
 };
-use crate::{control::ControlError, placement::moves};
+use crate::{
+    backup_reports::{self, ReportTopic},
+    control::ControlError,
+    placement::moves,
+};
 
 /// A dump may print nothing while it writes a file of its own.
 const DUMP_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -153,18 +156,18 @@ fn record(
     suspicion: Option<&String>,
 ) -> Result<(), StoreError> {
     for covered in
-        plan.copied().filter(|covered| covered.policy.to.is_none() || reports::is_own_target(covered, targets))
+        plan.copied().filter(|covered| covered.policy.to.is_none() || backup_reports::is_own_target(covered, targets))
     {
-        reports::note_finding(tx, ReportTopic::Backup, &covered.part.series(), began, suspicion.cloned())?;
+        backup_reports::note_finding(tx, ReportTopic::Backup, &covered.part.series(), began, suspicion.cloned())?;
     }
-    for (covered, why) in plan.left_out.iter().filter(|(covered, _)| reports::is_own_target(covered, targets)) {
-        reports::note_failure(tx, ReportTopic::Backup, &covered.part.series(), why)?;
+    for (covered, why) in plan.left_out.iter().filter(|(covered, _)| backup_reports::is_own_target(covered, targets)) {
+        backup_reports::note_failure(tx, ReportTopic::Backup, &covered.part.series(), why)?;
     }
 
     // The schedule of checks counts from this report.
     for target in targets {
-        if reports::find(tx, ReportTopic::Check, target).is_none() {
-            reports::change(tx, ReportTopic::Check, target, |_| {})?;
+        if backup_reports::find(tx, ReportTopic::Check, target).is_none() {
+            backup_reports::change(tx, ReportTopic::Check, target, |_| {})?;
         }
     }
     Ok(())
@@ -353,7 +356,8 @@ impl<N: BackupNodes> JobRun<'_, N> {
         let recorded = self.change(|tx, job| {
             record(tx, plan, &job.targets, began, suspicion.as_ref())?;
             if flaw.is_none() {
-                let damage = job.targets.iter().find_map(|target| reports::concern(tx, ReportTopic::Check, target));
+                let damage =
+                    job.targets.iter().find_map(|target| backup_reports::concern(tx, ReportTopic::Check, target));
                 job.warnings
                     .extend(damage.map(|why| format!("the target is damaged, so this backup may be too: {why}")));
                 job.warnings.extend(suspicion);

@@ -16,12 +16,15 @@ use super::{
     coverage::existing_service,
     destination::present_node,
     relevance::keep_mounted,
-    reports::{self, ReportTopic},
     runner::JobRun,
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older, is_ready},
     subject::{Subject, list},
 };
-use crate::{claims, control::ControlError};
+use crate::{
+    backup_reports::{self, ReportTopic},
+    claims,
+    control::ControlError,
+};
 
 const DEFAULT_DRILL_TIMEOUT: Duration = Duration::from_secs(120);
 const REMEMBERED_DRILLS: usize = 200;
@@ -96,8 +99,8 @@ impl<N: BackupNodes> JobRun<'_, N> {
         }
 
         let recorded = self.change(|tx, _| {
-            reports::note_finding(tx, ReportTopic::Drill, service, began, failure.clone())?;
-            Ok(reports::change(tx, ReportTopic::Drill, service, |report| {
+            backup_reports::note_finding(tx, ReportTopic::Drill, service, began, failure.clone())?;
+            Ok(backup_reports::change(tx, ReportTopic::Drill, service, |report| {
                 report.drills.retain(|(id, _)| results.iter().all(|(drilled, _)| drilled != id));
                 report.drills.extend(results);
                 report.drills.drain(..report.drills.len().saturating_sub(REMEMBERED_DRILLS));

@@ -19,7 +19,10 @@ use super::{
     subject::{Subject, list},
     targets,
 };
-use crate::control::{ControlApi, ControlError};
+use crate::{
+    backup_reports,
+    control::{ControlApi, ControlError},
+};
 
 type Labels = BTreeMap<String, String>;
 
@@ -172,6 +175,10 @@ impl ControlApi {
 
         self.request_jobs(|tables| {
             let mut choice = choose(tables, search, name, &options)?;
+            let trusted = choice.entries.iter().filter(|entry| entry.is_own && entry.is_good());
+            let doubts = trusted.filter_map(|entry| backup_reports::why_none_counts(tables, entry.part()));
+            choice.warnings.extend(doubts.cloned());
+
             let planner = destination::RestorePlanner { tables, wanted: wanted.as_ref(), leader: &self.inner.node };
             let omission = if options.name.is_none() { leave_out_dumps(&mut choice)? } else { None };
             let parts = match &options.name {

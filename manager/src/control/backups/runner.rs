@@ -18,10 +18,10 @@ use tracing::Instrument;
 
 use super::{
     jobs,
-    reports::{self, ReportTopic},
     session::{BackupNodes, JobError, NodeSession},
 };
 use crate::{
+    backup_reports::{self, ReportTopic},
     control::{ControlApi, ControlError},
     placement::moves,
 };
@@ -276,9 +276,9 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
         let recorded = self.change(|tx, _| {
             // A slice that is sound says nothing about the damage in another.
-            let damage =
-                found.or_else(|| reports::concern(tx, ReportTopic::Check, name).filter(|_| slice.is_some()).cloned());
-            reports::note_finding(tx, ReportTopic::Check, name, began, damage.clone())?;
+            let damage = found
+                .or_else(|| backup_reports::concern(tx, ReportTopic::Check, name).filter(|_| slice.is_some()).cloned());
+            backup_reports::note_finding(tx, ReportTopic::Check, name, began, damage.clone())?;
             Ok(damage)
         });
         match recorded.await? {
@@ -312,12 +312,16 @@ fn finish(tx: &mut Tx<'_>, job: &mut BackupJob, outcome: Result<String, JobError
 fn report_failure(tx: &mut Tx<'_>, job: &BackupJob, why: &str) -> Result<(), StoreError> {
     match &job.work {
         BackupWork::Backup { parts, .. } => {
-            let mut own = parts.iter().filter(|covered| reports::is_own_target(covered, &job.targets));
-            own.try_for_each(|covered| reports::note_failure(tx, ReportTopic::Backup, &covered.part.series(), why))
+            let mut own = parts.iter().filter(|covered| backup_reports::is_own_target(covered, &job.targets));
+            own.try_for_each(|covered| {
+                backup_reports::note_failure(tx, ReportTopic::Backup, &covered.part.series(), why)
+            })
         }
-        BackupWork::Drill(_) if job.is_scheduled => reports::note_failure(tx, ReportTopic::Drill, &job.subject, why),
+        BackupWork::Drill(_) if job.is_scheduled => {
+            backup_reports::note_failure(tx, ReportTopic::Drill, &job.subject, why)
+        }
         BackupWork::Check { .. } if job.is_scheduled => {
-            reports::note_failure(tx, ReportTopic::Check, &job.subject, why)
+            backup_reports::note_failure(tx, ReportTopic::Check, &job.subject, why)
         }
         // The caller gets the error, and nothing is known about the backups.
         BackupWork::Restore { .. } | BackupWork::Drill(_) | BackupWork::Check { .. } => Ok(()),

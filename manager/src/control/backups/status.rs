@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{
     clock::{MAX_CLOCK_CORRECTION, Timestamp},
-    spec::{BackupHistory, CoveredPart, DataKind, DrillPolicy, next_on_schedule},
+    spec::{
+        BackupHistory, BackupPart, ClusterClaim, CoveredPart, DataKind, DrillPolicy, WrittenData, next_on_schedule,
+    },
 };
 use hoist_store::Tables;
 use jiff::SignedDuration;
 
-use super::{
-    coverage,
-    reports::{self, ReportTopic},
-    session::is_ready,
-    targets,
+use super::{coverage, session::is_ready, targets};
+use crate::{
+    backup_reports::{self, ReportTopic},
+    control::ControlApi,
+    tasks::saturating_add_time,
 };
-use crate::{control::ControlApi, tasks::saturating_add_time};
 
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(15);
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(12);
@@ -59,8 +60,8 @@ pub(super) struct Timetable<'a> {
 
 impl<'a> Timetable<'a> {
     fn of(tables: &Tables, topic: ReportTopic, subject: &str, cron: Option<&'a str>, created: Timestamp) -> Self {
-        let history = reports::history(tables, topic, subject);
-        let with_concern = reports::find(tables, topic, subject).filter(|report| report.concern.is_some());
+        let history = backup_reports::history(tables, topic, subject);
+        let with_concern = backup_reports::find(tables, topic, subject).filter(|report| report.concern.is_some());
         let since = with_concern.map(|report| report.meta.updated).or(history.succeeded).unwrap_or(created);
         Self { cron, since, history, may_retry: true }
     }
@@ -85,7 +86,17 @@ impl<'a> Timetable<'a> {
 }
 
 fn concern(tables: &Tables, topic: ReportTopic, subject: &str, state: &'static str) -> Option<Problem> {
-    Some((state, reports::concern(tables, topic, subject)?.clone()))
+    Some((state, backup_reports::concern(tables, topic, subject)?.clone()))
+}
+
+/// Returns when the last good backup of claimed data began.
+pub(in crate::control) fn last_backup(tables: &Tables, record: &ClusterClaim, data: &WrittenData) -> Option<Timestamp> {
+    tables.automation()?;
+    let alone = coverage::claimed_part(tables, record, data).part;
+    let among_siblings = BackupPart { has_siblings: true, ..alone.clone() };
+
+    let of = |part: BackupPart| backup_reports::history(tables, ReportTopic::Backup, &part.series()).succeeded;
+    of(among_siblings).max(of(alone))
 }
 
 /// Says why no job for a target can be started.
@@ -144,12 +155,12 @@ fn of_drill(tables: &Tables, service: &str, parts: &[&CoveredPart], now: Timesta
     let created = coverage::existing_service(tables, service)?.meta.created;
     let policy = drill_policy(tables, service, parts.iter().copied());
     let target = parts.iter().find_map(|covered| covered.policy.to.clone());
-    if target.is_none() && reports::find(tables, ReportTopic::Drill, service).is_none() {
+    if target.is_none() && backup_reports::find(tables, ReportTopic::Drill, service).is_none() {
         return None;
     }
 
     let has_backup = |covered: &&CoveredPart| {
-        reports::history(tables, ReportTopic::Backup, &covered.part.series()).succeeded.is_some()
+        backup_reports::history(tables, ReportTopic::Backup, &covered.part.series()).succeeded.is_some()
     };
     let cron = policy.cron.as_deref().filter(|_| parts.iter().any(has_backup));
     // A drill downloads all data, so one that could not be made is not repeated early.
@@ -167,11 +178,11 @@ fn of_drill(tables: &Tables, service: &str, parts: &[&CoveredPart], now: Timesta
 
 /// Only a target that the cluster writes to is checked on a schedule. Its first backup there creates the report.
 fn of_target(tables: &Tables, name: &str, is_used: bool, now: Timestamp) -> BackupStatus {
-    let created = reports::find(tables, ReportTopic::Check, name).map(|report| report.meta.created);
+    let created = backup_reports::find(tables, ReportTopic::Check, name).map(|report| report.meta.created);
     let cron = created.filter(|_| is_used).map(|_| CHECK_SCHEDULE);
     let status = Timetable::of(tables, ReportTopic::Check, name, cron, created.unwrap_or(now)).status(now);
 
-    let thinning = reports::find(tables, ReportTopic::Thinning, name);
+    let thinning = backup_reports::find(tables, ReportTopic::Thinning, name);
     let lasting =
         thinning.filter(|report| report.meta.updated.duration_since(report.meta.created) > MAX_TIME_WITHOUT_THINNING);
     let not_thinned =

@@ -5,11 +5,9 @@ use std::path::Path;
 use hoist_proto::{protocol::Protocol, spec::BackupTarget};
 use hoist_store::Tables;
 
-use super::{
-    jobs,
-    reports::{self, ReportTopic},
-};
+use super::jobs;
 use crate::{
+    backup_reports::{self, ReportTopic},
     control::{ControlApi, ControlError, notifications::change_automation},
     protocol_version,
 };
@@ -57,8 +55,8 @@ impl ControlApi {
         let update = self.inner.store.update(|tx| {
             find(tx, name)?;
             jobs::cancel_all(tx, "its target was removed", |job| job.targets.iter().any(|target| target == name))?;
-            reports::remove(tx, ReportTopic::Check, name)?;
-            reports::remove(tx, ReportTopic::Thinning, name)?;
+            backup_reports::remove(tx, ReportTopic::Check, name)?;
+            backup_reports::remove(tx, ReportTopic::Thinning, name)?;
             change_automation(tx, |automation| drop(automation.backup_targets.remove(name)))
         });
         update.await

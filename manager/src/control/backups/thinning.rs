@@ -10,17 +10,17 @@ use hoist_toolbox::chain;
 use super::{
     catalog::{CatalogEntry, Lineage},
     coverage, jobs,
-    reports::{self, ReportTopic},
     retention::Retention,
     runner::JobRun,
     session::{BackupNodes, JobError},
 };
+use crate::backup_reports::{self, ReportTopic};
 
 const NAMED_REMOVALS: usize = 5;
 
 /// Returns the rules for a target; `None` while it is damaged. Data whose last drill has failed keeps all its backups.
 fn retention(tables: &Tables, target: &str, now: Timestamp) -> Option<Retention> {
-    let has_failed_drill = |service: &str| reports::concern(tables, ReportTopic::Drill, service).is_some();
+    let has_failed_drill = |service: &str| backup_reports::concern(tables, ReportTopic::Drill, service).is_some();
     let may_thin = |covered: &CoveredPart| {
         covered.policy.to.as_deref() == Some(target) && !covered.part.services().any(has_failed_drill)
     };
@@ -32,7 +32,7 @@ fn retention(tables: &Tables, target: &str, now: Timestamp) -> Option<Retention>
     let drills = tables.backup_reports().iter().flat_map(|report| &report.drills);
     let proven = drills.filter(|(_, has_passed)| *has_passed).map(|(id, _)| id.clone()).collect();
 
-    let is_sound = reports::concern(tables, ReportTopic::Check, target).is_none();
+    let is_sound = backup_reports::concern(tables, ReportTopic::Check, target).is_none();
     is_sound.then(|| Retention { origin: Lineage::of(tables).origin, rules: rules.collect(), proven, now })
 }
 
@@ -70,7 +70,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
         target: &BackupTarget,
         known: &TargetContent,
     ) -> Result<(), JobError> {
-        let has_failed_before = self.view(|tables| reports::find(tables, ReportTopic::Thinning, name).is_some());
+        let has_failed_before = self.view(|tables| backup_reports::find(tables, ReportTopic::Thinning, name).is_some());
         if self.expired(name, known).0.is_empty() && !has_failed_before {
             return Ok(());
         }
@@ -81,14 +81,16 @@ impl<N: BackupNodes> JobRun<'_, N> {
         let entered = self.change(|tx, job| {
             let is_shared =
                 jobs::shares_target(tx, job, &[BackupPhase::Uploading, BackupPhase::Thinning, BackupPhase::Reading]);
-            let is_damaged = reports::concern(tx, ReportTopic::Check, name).is_some();
+            let is_damaged = backup_reports::concern(tx, ReportTopic::Check, name).is_some();
             job.phase = if is_shared || is_damaged { BackupPhase::Copied } else { BackupPhase::Thinning };
             Ok(job.phase == BackupPhase::Thinning)
         });
         if !entered.await? {
             tracing::info!(target = name, "leaving the removal of old backups to a later job");
             return self
-                .change(|tx, _| Ok(reports::note_failure(tx, ReportTopic::Thinning, name, "it is always in use")?))
+                .change(|tx, _| {
+                    Ok(backup_reports::note_failure(tx, ReportTopic::Thinning, name, "it is always in use")?)
+                })
                 .await;
         }
 
@@ -97,8 +99,8 @@ impl<N: BackupNodes> JobRun<'_, N> {
             .await
             .map_err(|error| format!("old backups were not removed: {}", chain(&error)));
         let recorded = self.change(|tx, _| match &removed {
-            Ok(_) => Ok(reports::remove(tx, ReportTopic::Thinning, name)?),
-            Err(why) => Ok(reports::note_failure(tx, ReportTopic::Thinning, name, why)?),
+            Ok(_) => Ok(backup_reports::remove(tx, ReportTopic::Thinning, name)?),
+            Err(why) => Ok(backup_reports::note_failure(tx, ReportTopic::Thinning, name, why)?),
         });
         recorded.await?;
 

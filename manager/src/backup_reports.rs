@@ -1,17 +1,15 @@
-//! Remembers how the last jobs have ended.
+//! Remembers how the last backups, drills and checks have ended.
 
 use hoist_proto::{
     clock::Timestamp,
     id::BackupReportId,
-    spec::{BackupHistory, BackupPart, BackupReport, ClusterClaim, CoveredPart, RecordMeta, WrittenData},
+    spec::{BackupHistory, BackupPart, BackupReport, ClusterClaim, CoveredPart, PartOwner, RecordMeta, WrittenData},
 };
 use hoist_store::{StoreError, Tables, Tx};
 use hoist_toolbox::json::digest;
 
-use super::coverage;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReportTopic {
+pub(crate) enum ReportTopic {
     /// Its subject is a series.
     Backup,
     /// Its subject is a service.
@@ -38,20 +36,20 @@ fn id_of(name: &str) -> BackupReportId {
     format!("{:.1$}", digest(&name), random.as_str().len()).parse().unwrap_or(random)
 }
 
-pub(super) fn find<'a>(tables: &'a Tables, topic: ReportTopic, subject: &str) -> Option<&'a BackupReport> {
+pub(crate) fn find<'a>(tables: &'a Tables, topic: ReportTopic, subject: &str) -> Option<&'a BackupReport> {
     tables.backup_reports().named(&topic.name_for(subject)).map(AsRef::as_ref)
 }
 
-pub(super) fn concern<'a>(tables: &'a Tables, topic: ReportTopic, subject: &str) -> Option<&'a String> {
+pub(crate) fn concern<'a>(tables: &'a Tables, topic: ReportTopic, subject: &str) -> Option<&'a String> {
     find(tables, topic, subject)?.concern.as_ref()
 }
 
-pub(super) fn history(tables: &Tables, topic: ReportTopic, subject: &str) -> BackupHistory {
+pub(crate) fn history(tables: &Tables, topic: ReportTopic, subject: &str) -> BackupHistory {
     let of_earlier_release = || tables.automation().filter(|_| topic == ReportTopic::Backup)?.backups.get(subject);
     find(tables, topic, subject).map(|report| &report.history).or_else(of_earlier_release).cloned().unwrap_or_default()
 }
 
-pub(super) fn change(
+pub(crate) fn change(
     tx: &mut Tx<'_>,
     topic: ReportTopic,
     subject: &str,
@@ -70,7 +68,7 @@ pub(super) fn change(
 }
 
 /// Records a job that has run to its end. It counts as a success unless it has found something wrong.
-pub(super) fn note_finding(
+pub(crate) fn note_finding(
     tx: &mut Tx<'_>,
     topic: ReportTopic,
     subject: &str,
@@ -84,27 +82,53 @@ pub(super) fn note_finding(
     })
 }
 
-pub(super) fn note_failure(tx: &mut Tx<'_>, topic: ReportTopic, subject: &str, why: &str) -> Result<(), StoreError> {
+pub(crate) fn note_failure(tx: &mut Tx<'_>, topic: ReportTopic, subject: &str, why: &str) -> Result<(), StoreError> {
     let now = tx.now();
     change(tx, topic, subject, |report| report.history.failed = Some((now, why.to_owned())))
 }
 
-pub(super) fn remove(tx: &mut Tx<'_>, topic: ReportTopic, subject: &str) -> Result<(), StoreError> {
+pub(crate) fn remove(tx: &mut Tx<'_>, topic: ReportTopic, subject: &str) -> Result<(), StoreError> {
     let id = find(tx, topic, subject).map(|report| report.id.clone());
     id.map_or(Ok(()), |id| tx.remove::<BackupReport>(&id))
 }
 
 /// Returns whether a backup to this target is the one that a part's policy asks for. Another must not put off its schedule.
-pub(super) fn is_own_target(covered: &CoveredPart, targets: &[String]) -> bool {
+pub(crate) fn is_own_target(covered: &CoveredPart, targets: &[String]) -> bool {
     covered.policy.to.as_ref().is_some_and(|to| targets.contains(to))
 }
 
-/// Returns when the last good backup of claimed data began.
-pub(in crate::control) fn last_backup(tables: &Tables, record: &ClusterClaim, data: &WrittenData) -> Option<Timestamp> {
-    tables.automation()?;
-    let alone = coverage::claimed_part(tables, record, data).part;
+/// Records that claimed data has turned out to be a former copy. Its backups lack what was written to the present one.
+pub(crate) fn note_former_copy(tx: &mut Tx<'_>, record: &ClusterClaim, data: &WrittenData) -> Result<(), StoreError> {
+    let claim = &record.claim;
+    let owner = PartOwner { replica: claim.owner.clone(), project: claim.project.clone(), target: data.target.clone() };
+    let alone = BackupPart {
+        kind: data.kind,
+        source: data.source.clone(),
+        owners: vec![owner],
+        node_name: record.node_name.clone(),
+        has_siblings: false,
+    };
     let among_siblings = BackupPart { has_siblings: true, ..alone.clone() };
 
-    let of = |part: BackupPart| history(tables, ReportTopic::Backup, &part.series()).succeeded;
-    of(among_siblings).max(of(alone))
+    let name = alone.name();
+    let concern = format!(
+        "the last backup of {name} may be of its former copy on node {}; to back up the present one, run \"hoist backup run {name}\"",
+        record.node_name
+    );
+
+    for series in [alone.series(), among_siblings.series()] {
+        if history(tx, ReportTopic::Backup, &series).succeeded.is_some() {
+            change(tx, ReportTopic::Backup, &series, |report| {
+                report.history.succeeded = None;
+                report.concern = Some(concern.clone());
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Says why no backup of a part counts, if one was made.
+pub(crate) fn why_none_counts<'a>(tables: &'a Tables, part: &BackupPart) -> Option<&'a String> {
+    let report = find(tables, ReportTopic::Backup, &part.series())?;
+    report.concern.as_ref().filter(|_| report.history.succeeded.is_none())
 }
