@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 
 from differences import Difference
+from model import Step
 
 
 def only_docker_refused(found: Difference, message: str) -> bool:
@@ -53,6 +54,31 @@ def reused_replica_number(found: Difference) -> bool:
     return found.aspect == "name" and found.hoist == numbers and all(name[-1].isdigit() for name in found.docker)
 
 
+def returned_replica_volume(found: Difference) -> bool:
+    def returned(name: str) -> int:
+        docker, hoist, before = found.outcome.docker, found.outcome.hoist, found.outcome.before
+        added = len(hoist.values(name, "state")) - len(before.values(name, "state"))
+        empty = [engine.values(name, "anonymous data").count("empty") for engine in (docker, hoist)]
+        return empty[0] - empty[1] if 0 < empty[0] - empty[1] <= added else 0
+
+    if not any("scale" in step.command or has_replicas(step) for step in found.outcome.history[:-1]):
+        return False
+    if found.aspect == "anonymous volumes":
+        return int(found.docker[0]) - int(found.hoist[0]) == sum(map(returned, found.step.project))
+    return found.aspect == "anonymous data" and returned(found.subject) > 0
+
+
+def has_replicas(step: Step) -> bool:
+    return any("deploy.replicas" in service.keys for service in step.project.values())
+
+
+def refused_second_writer(found: Difference) -> bool:
+    orphan = re.search(r'would write to the data of service "(\w+)"', found.outcome.hoist.output)
+    if not orphan or orphan[1] in found.step.project or "--remove-orphans" in found.step.flags:
+        return False
+    return bool({"running", "paused"} & set(found.outcome.before.values(orphan[1], "state")))
+
+
 def removed_inherited_volume(found: Difference) -> bool:
     if found.aspect != "anonymous volumes" or "-v" not in found.step.flags:
         return False
@@ -72,6 +98,8 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a dependency with `replicas: 0` is never awaited, so it can be switched off": awaited_service_without_replicas,
     "`update_config` applies, so a service is updated without downtime": updated_as_configured,
     "replicas are numbered from 1 without gaps, so their names stay predictable": reused_replica_number,
+    "a replica that was scaled away returns with its anonymous volume, so its data is kept": returned_replica_volume,
+    "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
     "`down` keeps the network of remaining containers, so they can start again": kept_network_of_stopped_containers,
 }

@@ -65,6 +65,8 @@ class Difference:
     def kind(self) -> str:
         """What stays the same while the life cycle is shrunk."""
         kind = f"{self.step.verb or self.step.program}: {self.aspect}"
+        if self.aspect == "order":
+            return f"{kind}: {' '.join(self.hoist[0].split()[:2])}"
         if self.aspect not in ("exit", "state", "container"):
             return kind
         return f"{kind}: {listed(sorted(set(self.hoist)))} instead of {listed(sorted(set(self.docker)))}"

@@ -41,7 +41,7 @@ def shrink(engines: Engines, found: list[Difference], seconds: float) -> list[Di
             reduce(reduction)
 
     # Docker ran each candidate only once, so the result could be one of its races.
-    return engines.compare(best[0].outcome.history).unexplained or found
+    return found if engines.compare(best[0].outcome.history).docker_varied else best
 
 
 def last_steps(cycle: LifeCycle) -> Iterator[LifeCycle]:
