@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(14);
+    pub const NEWEST: Self = Self(15);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -57,6 +57,8 @@ impl Protocol {
     pub const BACKUP_JOBS: Self = Self(14);
     /// The first version in which certificates have the cluster's generation. Nodes with an older version ignore it.
     pub const GENERATIONS: Self = Self(14);
+    /// The first version in which times in the queue's rules can have fractions.
+    pub const FRACTIONAL_TIMES: Self = Self(15);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {

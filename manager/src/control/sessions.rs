@@ -5,7 +5,6 @@
 //! time the job names a container that has all files.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hoist_proto::{
     id::{JobId, ServiceId},
@@ -83,7 +82,7 @@ impl ControlApi {
                 let mut spec = (*job.spec).clone();
                 let partition = tx.queue().and_then(|queue| queue.spec.partition(spec.partition.as_deref()));
                 if let Some(hours) = partition.and_then(|partition| partition.max_time_hours) {
-                    spec.time_limit = spec.time_limit.min(Some(Duration::from_secs(u64::from(hours) * 3600)));
+                    spec.time_limit = spec.time_limit.min(Some(hours.duration()));
                 }
                 jobs::check(tx, &mut spec, &job.user)?;
                 tx.modify::<Job>(&job.id, |job| job.spec = Arc::new(spec))?;

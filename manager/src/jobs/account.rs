@@ -84,7 +84,7 @@ pub(crate) fn record_attempt(
             used: measured,
         }),
     }
-    let half_life = u64::from(queue.spec.half_life_hours) * 3_600_000;
+    let half_life = queue.spec.half_life_hours.millis();
     // Jobs without devices count a little, so that fair share applies to them as well.
     let amount = used.device_millis as f64 + used.cpu_millis as f64 / 32.0;
     let found = queue.fading.iter_mut().find(|row| row.user == user && row.project == project);

@@ -65,11 +65,10 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     let partition = view.specs[partition].clone();
     admit(&partition, spec, user)?;
     site::default_cpus(&partition, spec);
-    let hours = |hours: u32| std::time::Duration::from_secs(u64::from(hours) * 3600);
-    let most = partition.max_time_hours.map(hours);
+    let most = partition.max_time_hours.map(|hours| hours.duration());
     spec.time_limit = match spec.time_limit {
         Some(limit) if limit.is_zero() => most,
-        limit => limit.or(partition.default_time_hours.map(hours)).or(most),
+        limit => limit.or(partition.default_time_hours.map(|hours| hours.duration())).or(most),
     };
     if let (Some(limit), Some(most)) = (spec.time_limit, most)
         && limit > most

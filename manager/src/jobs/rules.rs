@@ -95,6 +95,7 @@ pub(crate) fn check_rules_are_supported(tables: &Tables, spec: &QueueSpec) -> Re
         (has_user_settings, Protocol::LAB_RULES, "a user's project or max_priority"),
         (spec.users.values().any(limits_sessions), Protocol::SESSIONS, "a limit for sessions"),
         (spec.partitions.iter().any(|one| one.min_run_minutes.is_some()), Protocol::SESSIONS, "min_run_minutes"),
+        (spec.has_fractional_times(), Protocol::FRACTIONAL_TIMES, "a fraction of an hour or a minute"),
     ];
     for (_, needed, what) in features.into_iter().filter(|(is_used, ..)| *is_used) {
         protocol_version::require(tables, needed, what).map_err(JobRequestError::Precondition)?;

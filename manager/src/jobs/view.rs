@@ -108,7 +108,7 @@ impl QueuePassView {
             usages: AccountUsages::default(),
             quotas: Quotas::default(),
             bookings: bookings(spec, &nodes),
-            policy: QueuePolicy { aging: u64::from(spec.aging_hours) * 3_600_000, ..QueuePolicy::default() },
+            policy: QueuePolicy { aging: spec.aging_hours.millis(), ..QueuePolicy::default() },
             queue: queue.cloned(),
             nodes,
         };
@@ -262,7 +262,7 @@ impl QueuePassView {
 
     fn add_past_usage(&mut self) {
         let Some(queue) = &self.queue else { return };
-        let half_life = u64::from(queue.spec.half_life_hours) * 3_600_000;
+        let half_life = queue.spec.half_life_hours.millis();
         for row in &queue.fading {
             let account = Account { user: row.user.clone(), project: row.project.clone() };
             let used = hoist_queue::DecayingUsage { amount: row.amount, at: row.at }.at(millis(self.now), half_life);
@@ -447,7 +447,7 @@ fn wait_for_data(tables: &Tables, data: &DataNodes) -> Option<String> {
 
 fn partition(spec: &PartitionSpec) -> Partition {
     let preemption = if spec.preempt { Preemption::Requeue } else { Preemption::Never };
-    Partition { name: spec.name.clone(), preemption, min_run: u64::from(spec.min_run_minutes.unwrap_or(0)) * 60_000 }
+    Partition { name: spec.name.clone(), preemption, min_run: spec.min_run_minutes.unwrap_or_default().millis() }
 }
 
 /// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.

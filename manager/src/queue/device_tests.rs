@@ -110,8 +110,8 @@ async fn a_job_that_does_not_use_its_devices_is_warned_then_ended() {
     let partition = PartitionSpec {
         name: "main".into(),
         idle_percent: Some(10),
-        idle_minutes: Some(30),
-        idle_grace_minutes: Some(5),
+        idle_minutes: Some(hoist_proto::spec::Minutes::new(30)),
+        idle_grace_minutes: Some(hoist_proto::spec::Minutes::new(5)),
         ..PartitionSpec::default()
     };
     let rules = QueueSpec { partitions: vec![partition], ..QueueSpec::default() };

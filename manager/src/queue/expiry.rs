@@ -18,7 +18,7 @@ pub(crate) struct JobExpiry {
 impl JobExpiry {
     pub(super) fn remove_expired(&mut self, tx: &mut Tx<'_>, now: Timestamp) -> Result<(), StoreError> {
         let Some(hours) = tx.queue().map(|queue| queue.spec.keep_hours) else { return Ok(()) };
-        let span = Duration::from_secs(u64::from(hours) * 3600);
+        let span = hours.duration();
         if self.last_search.is_some_and(|last| now.duration_since(last).unsigned_abs() < SEARCH_INTERVAL.min(span)) {
             return Ok(());
         }

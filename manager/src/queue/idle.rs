@@ -1,17 +1,17 @@
 //! Warns jobs that leave their devices idle, then ends or requeues them according to their partition's rules.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{IdleAction, Job, JobBatch, JobState, JobWarning, PartitionSpec, Task},
+    spec::{IdleAction, Job, JobBatch, JobState, JobWarning, Minutes, PartitionSpec, Task},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
 use crate::{device_use::DeviceUsageTracker, jobs::end};
 
 /// The default number of minutes that a job may stay idle after the warning.
-const DEFAULT_IDLE_GRACE_MINUTES: u32 = 5;
+const DEFAULT_IDLE_GRACE_MINUTES: Minutes = Minutes::new(5);
 
 /// The next step for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,11 +87,11 @@ fn partition_of(tables: &Tables, job: &Job) -> Option<PartitionSpec> {
     job.spec.partition.as_ref().map_or(partitions.first(), named).cloned()
 }
 
-fn after(from: Timestamp, minutes: u32) -> Option<Timestamp> {
-    from.checked_add(Duration::from_secs(u64::from(minutes) * 60)).ok()
+fn after(from: Timestamp, minutes: Minutes) -> Option<Timestamp> {
+    from.checked_add(minutes.duration()).ok()
 }
 
-fn step(job: &Job, idle: bool, now: Timestamp, minutes: u32, grace: u32) -> IdleJobStep {
+fn step(job: &Job, idle: bool, now: Timestamp, minutes: Minutes, grace: Minutes) -> IdleJobStep {
     let due = |from: Timestamp, minutes| after(from, minutes).is_some_and(|at| at <= now);
     match (idle, job.status.idle_since, job.status.idle_warned) {
         (false, None, None) => IdleJobStep::Nothing,

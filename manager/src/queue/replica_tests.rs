@@ -76,7 +76,12 @@ async fn a_replica_waits_its_turn_and_keeps_its_device_through_updates_and_crash
 #[tokio::test]
 async fn a_replica_preempts_one_job_after_its_minimum_time_however_old_it_is() {
     let lab = JobQueueFixture::new(1, 2).await;
-    lab.set_partition(PartitionSpec { preempt: true, min_run_minutes: Some(10), ..PartitionSpec::default() }).await;
+    lab.set_partition(PartitionSpec {
+        preempt: true,
+        min_run_minutes: Some(hoist_proto::spec::Minutes::new(10)),
+        ..PartitionSpec::default()
+    })
+    .await;
     for name in ["a", "b"] {
         lab.submit("ann", job(name, 1)).await;
     }

@@ -63,7 +63,7 @@ pub(crate) fn settle(
 /// Returns when a running job's `min_run_minutes` end, if its partition has them.
 pub(super) fn preemptible_from(tables: &Tables, job: &Job) -> Option<Timestamp> {
     let minutes = tables.queue()?.spec.partition(job.spec.partition.as_deref())?.min_run_minutes?;
-    job.status.started?.checked_add(Duration::from_secs(u64::from(minutes) * 60)).ok()
+    job.status.started?.checked_add(minutes.duration()).ok()
 }
 
 fn running(

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::{Hours, Minutes};
+
 /// The queue's rules, as set by its admins.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -15,11 +17,11 @@ pub struct QueueSpec {
     pub projects: BTreeMap<String, AccountSpec>,
     pub reservations: Vec<ReservationSpec>,
     /// The half-life of recorded usage, in hours.
-    pub half_life_hours: u32,
+    pub half_life_hours: Hours,
     /// A waiting job gains one step of priority per this many hours; 0 means never.
-    pub aging_hours: u32,
+    pub aging_hours: Hours,
     /// Ended jobs are removed after this many hours.
-    pub keep_hours: u32,
+    pub keep_hours: Hours,
     /// How long a job's node may be down before the job's other tasks are stopped; `None` means five minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_grace_seconds: Option<u32>,
@@ -49,9 +51,9 @@ impl Default for QueueSpec {
             users: BTreeMap::new(),
             projects: BTreeMap::new(),
             reservations: Vec::new(),
-            half_life_hours: 7 * 24,
-            aging_hours: 24,
-            keep_hours: 7 * 24,
+            half_life_hours: Hours::new(7 * 24),
+            aging_hours: Hours::new(24),
+            keep_hours: Hours::new(7 * 24),
             node_grace_seconds: None,
             admins: Vec::new(),
             max_priority: None,
@@ -84,6 +86,16 @@ impl QueueSpec {
         named.filter(move |(_, project)| project.admits(user)).map(|(name, _)| name.as_str())
     }
 
+    /// Returns whether any time is not a whole number of its unit.
+    pub fn has_fractional_times(&self) -> bool {
+        let general = [self.half_life_hours, self.aging_hours, self.keep_hours];
+        let hours = self.partitions.iter().flat_map(|one| [one.default_time_hours, one.max_time_hours]);
+        let minutes =
+            self.partitions.iter().flat_map(|one| [one.min_run_minutes, one.idle_minutes, one.idle_grace_minutes]);
+
+        hours.flatten().chain(general).any(Hours::has_fraction) || minutes.flatten().any(Minutes::has_fraction)
+    }
+
     /// Returns the partition with this name; without a name, the default one.
     pub fn partition(&self, name: Option<&str>) -> Option<&PartitionSpec> {
         self.partitions.iter().find(|partition| name.is_none_or(|name| partition.name == name))
@@ -97,18 +109,18 @@ pub struct PartitionSpec {
     pub name: String,
     /// The partition contains the nodes that meet all of these constraints; an empty list means every node.
     pub constraints: Vec<String>,
-    pub default_time_hours: Option<u32>,
-    pub max_time_hours: Option<u32>,
+    pub default_time_hours: Option<Hours>,
+    pub max_time_hours: Option<Hours>,
     /// Running jobs are preempted and requeued for jobs of higher priority.
     pub preempt: bool,
     /// A job is not preempted before it has run this long.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub min_run_minutes: Option<u32>,
+    pub min_run_minutes: Option<Minutes>,
     /// A job is warned if its devices are busy less than this percentage of the time for `idle_minutes`.
     pub idle_percent: Option<u32>,
-    pub idle_minutes: Option<u32>,
+    pub idle_minutes: Option<Minutes>,
     /// Minutes that a job has after the idle warning to start using its devices.
-    pub idle_grace_minutes: Option<u32>,
+    pub idle_grace_minutes: Option<Minutes>,
     /// The action for a job that is still idle after the grace period.
     pub idle_action: IdleAction,
     /// Users and projects that can use the partition; if both lists are empty, everyone can.

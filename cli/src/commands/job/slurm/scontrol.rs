@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobChange, MAX_ARRAY_JOBS, QueueNode, QueueNodeChange, QueueSpec},
+    spec::{Hours, Job, JobChange, MAX_ARRAY_JOBS, QueueNode, QueueNodeChange, QueueSpec},
 };
 
 use super::{
@@ -41,7 +41,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         }
         ("show", ["config"]) => {
             let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
-            let age = u64::from(rules.keep_hours) * 3600;
+            let age = rules.keep_hours.seconds();
             let lines = [
                 ("ClusterName", "hoist".to_owned()),
                 ("KillWait", "30 sec".to_owned()),
@@ -275,7 +275,7 @@ async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> CommandResu
 async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> CommandResult {
     let nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
-    let mut partitions: Vec<(String, Option<u32>, Option<u32>)> =
+    let mut partitions: Vec<(String, Option<Hours>, Option<Hours>)> =
         rules.partitions.iter().map(|one| (one.name.clone(), one.default_time_hours, one.max_time_hours)).collect();
     if partitions.is_empty() {
         partitions.push(("default".into(), None, None));
@@ -283,8 +283,8 @@ async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> Comman
     if let Some(missing) = names.iter().find(|name| !partitions.iter().any(|(known, ..)| known == *name)) {
         return Err(Failure::new(format!("there is no partition {missing}")));
     }
-    let hours = |hours: Option<u32>, none: &str| {
-        hours.map_or(none.into(), |hours| format_slurm_duration(u64::from(hours) * 3600, true))
+    let hours = |hours: Option<Hours>, none: &str| {
+        hours.map_or(none.into(), |hours| format_slurm_duration(hours.seconds(), true))
     };
     let shown =
         partitions.iter().enumerate().filter(|(_, (name, ..))| names.is_empty() || names.contains(&name.as_str()));

@@ -172,7 +172,7 @@ fn value(group: &PartitionRow<'_>, field: &str) -> String {
         "time" => group
             .partition
             .max_time_hours
-            .map_or("infinite".into(), |hours| format_slurm_duration(u64::from(hours) * 3600, false)),
+            .map_or("infinite".into(), |hours| format_slurm_duration(hours.seconds(), false)),
         "nodes" => group.nodes.len().to_string(),
         "statecompact" => state(node).1.to_owned(),
         "statelong" => state(node).0.to_owned(),
