@@ -51,7 +51,7 @@ fn an_endless_file_is_refused_at_its_limit() {
         ("job submit --script /dev/zero busybox", "4 MiB"),
         ("sbatch /dev/zero", "4 MiB"),
         ("secret create endless /dev/zero", "1 MiB"),
-        ("run --env-file /dev/zero busybox", "64 MiB"),
+        ("run --env-file /dev/zero busybox", "8 MiB"),
     ] {
         let said = host.other("sh", &["-c", &format!("ulimit -d 1000000; {HOIST} {line}")]);
         assert!(said.code != 0 && said.stderr.contains(&format!("larger than {limit}")), "{line}: {}", said.stderr);

@@ -6,7 +6,7 @@
 //!   [`DiskReservation`] reserves space for a full disk, [`mount_table`] lists mounts.
 //! - Texts: [`unit`] parses and formats byte sizes and durations, [`parse_bool`] parses booleans, [`path_match`] matches
 //!   Go's patterns, [`percent_encode`] encodes parts of URLs, [`suggest`] finds similar words, [`chain`] formats an error with
-//!   its causes.
+//!   its causes, [`nesting`] refuses texts that would exhaust a parser.
 //! - Users: [`ids`] are the user and group ids that this process can use, [`user_roots`] the directories of an ordinary
 //!   user's daemon, [`batch_job`] finds the process with which a user's job ends.
 //! - [`SYSTEM_DIRS`] are the directories that belong to the system.
@@ -28,6 +28,7 @@ pub mod instance;
 pub mod json;
 pub mod kernel;
 pub mod mount_table;
+pub mod nesting;
 mod path_match;
 mod percent;
 mod replace;

@@ -16,8 +16,8 @@ pub struct TextEncodingError {
     what: &'static str,
 }
 
-/// The limit for text files that have no lower one.
-const MAX_TEXT_BYTES: usize = 64 << 20;
+/// The limit for all text files that users write. Their parsers need many times a file's size in memory.
+pub const MAX_TEXT_BYTES: usize = 8 << 20;
 
 /// Reads to the end, but at most one byte more than `limit`, so that an endless input is refused quickly.
 ///

@@ -2,7 +2,7 @@
 
 use std::{io::Read, os::fd::AsFd, path::Path};
 
-use hoist_build::{GitAccess, GitSource};
+use hoist_build::{GitAccess, GitSource, dockerfile};
 use hoist_toolbox::text_file;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use tokio::io::AsyncRead;
@@ -10,9 +10,6 @@ use tokio_util::io::SyncIoBridge;
 
 use super::BuildApiState;
 use crate::{ApiState, error::ApiError};
-
-/// The maximum size of a Dockerfile in bytes.
-const MAX_DOCKERFILE_BYTES: u64 = 8 << 20;
 
 /// Unpacks an archive into a new directory; no entry can escape it.
 ///
@@ -49,18 +46,45 @@ pub fn read_context_file(root: &Path, path: &str) -> Result<String, ApiError> {
         }
         _ => ApiError::bad_request(format!("failed to read dockerfile {path}: {error}")),
     };
-    let root = fs_err::File::open(root).map_err(missing)?;
-    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let file = openat2(root.file(), path, OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty(), resolve)
-        .map_err(|error| missing(error.into()))?;
-    let mut text = Vec::new();
-    std::fs::File::from(file).take(MAX_DOCKERFILE_BYTES + 1).read_to_end(&mut text).map_err(missing)?;
-    if text.len() as u64 > MAX_DOCKERFILE_BYTES {
-        return Err(ApiError::bad_request(format!(
-            "{path} is larger than {MAX_DOCKERFILE_BYTES} bytes, the limit for a Dockerfile"
-        )));
+    let bytes = read_confined(root, path).map_err(missing)?;
+
+    check_file_size(path, &bytes)?;
+    text_file::decode(&bytes).map_err(|error| ApiError::bad_request(format!("{path}, {error}")))
+}
+
+/// Reads the ignore file that belongs to a context's Dockerfile, if there is one.
+///
+/// # Errors
+/// 400 if it is too large: a build without it would copy the files that it excludes.
+pub fn read_ignore_file(root: &Path, dockerfile_name: &str) -> Result<Option<String>, ApiError> {
+    for path in dockerfile::ignore_file_names(dockerfile_name) {
+        let Ok(bytes) = read_confined(root, &path) else { continue };
+        check_file_size(&path, &bytes)?;
+
+        if let Ok(text) = text_file::decode(&bytes) {
+            return Ok(Some(text));
+        }
     }
-    text_file::decode(&text).map_err(|error| ApiError::bad_request(format!("{path}, {error}")))
+    Ok(None)
+}
+
+/// Checks the size of a Dockerfile or an ignore file.
+///
+/// # Errors
+/// 400 with the limit.
+pub fn check_file_size(path: &str, bytes: &[u8]) -> Result<(), ApiError> {
+    dockerfile::check_size(path, bytes).map_err(|error| ApiError::bad_request(error.to_string()))
+}
+
+/// Reads a file below `root`, up to the first byte beyond the limit.
+fn read_confined(root: &Path, path: &str) -> std::io::Result<Vec<u8>> {
+    let root = fs_err::File::open(root)?;
+    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    let file = openat2(root.file(), path, OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty(), resolve)?;
+
+    let mut bytes = Vec::new();
+    std::fs::File::from(file).take(dockerfile::MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Fetches a context from a URL: a git repository, an archive, or a Dockerfile alone. Repositories need the program

@@ -19,7 +19,7 @@ use hoist_build::{
 use hoist_engine::{Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
-pub use fetch::{fetch_context, read_context_file, unpack_context};
+pub use fetch::{check_file_size, fetch_context, read_context_file, read_ignore_file, unpack_context};
 pub use logins::ClientCredentialPrompt;
 pub use order::{plan, plans, request};
 pub use run::{RunningBuild, failure};

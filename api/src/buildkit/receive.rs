@@ -25,7 +25,7 @@ use super::{
     session::BuildkitSession,
 };
 use crate::{
-    build::{BuildApiState, unpack_context},
+    build::{BuildApiState, check_file_size, unpack_context},
     error::ApiError,
 };
 
@@ -39,8 +39,6 @@ pub const SESSION_UPLOAD_URL_PREFIX: &str = "http://buildkit-session/";
 const MAX_BUFFERED_FILE_BYTES: u64 = 256 << 10;
 /// Maximum number of small files to request at once.
 const SMALL_FILE_BATCH_SIZE: usize = 64;
-/// The maximum size of a Dockerfile in bytes.
-const MAX_DOCKERFILE_BYTES: usize = 8 << 20;
 
 // Bits of Go's os.FileMode.
 const GO_MODE_DIR: u32 = 1 << 31;
@@ -399,12 +397,7 @@ pub async fn fetch_small_files(
                     break;
                 }
                 content.extend_from_slice(&piece);
-                if content.len() > MAX_DOCKERFILE_BYTES {
-                    let path = stat.path;
-                    let message =
-                        format!("{path} is larger than {MAX_DOCKERFILE_BYTES} bytes, the limit for a Dockerfile");
-                    return Err(ApiError::bad_request(message));
-                }
+                check_file_size(&stat.path, &content)?;
             }
             files.insert(stat.path, content);
         }

@@ -390,8 +390,7 @@ impl Drop for PendingContextsGuard<'_> {
 
 fn from_context(context: &ReadyContext, name: &str, order: &mut BuildRequestBody) -> Result<(), ApiError> {
     order.dockerfile = build::read_context_file(context.path(), name)?;
-    let ignore =
-        ignore_file_names(name).into_iter().find_map(|file| build::read_context_file(context.path(), &file).ok());
+    let ignore = build::read_ignore_file(context.path(), name)?;
     order.ignore = ignore.unwrap_or_default();
     Ok(())
 }

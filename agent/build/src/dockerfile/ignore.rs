@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::{Error, SourcePos, Span};
+use super::{Error, SourcePos, Span, limits};
 
 /// The rules of a file in their order; the last one that matches a path or a directory above it decides.
 #[derive(Clone, Debug, Default)]
@@ -39,8 +39,10 @@ impl IgnoreFile {
     /// Parses a file; `name` is its name in errors.
     ///
     /// # Errors
-    /// If a pattern has an unclosed `[`, a descending range, or is a lone `!`.
+    /// If a pattern has an unclosed `[`, a descending range, or is a lone `!`, or if the file is too large.
     pub fn parse(name: &str, text: &str) -> Result<Self, Error> {
+        limits::check(name, text.as_bytes(), limits::MAX_IGNORE_LINES)?;
+
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut rules = Vec::new();
         for (index, line) in text.lines().enumerate() {

@@ -6,6 +6,7 @@ use super::{
     Dockerfile, Error, Heredoc, Instruction, InstructionKind, SourcePos, Span, SpannedWord,
     flags::{InstructionFlags, extract},
     instructions::{self, InstructionParser},
+    limits,
     reader::{DockerfileReader, LogicalLine},
     text::InstructionText,
     words::{HeredocMarker, closest_match},
@@ -37,8 +38,10 @@ pub(super) const INSTRUCTION_KEYWORDS: [&str; 18] = [
 ///
 /// # Errors
 /// The first error, with its position: bytes that are not UTF-8, an unknown instruction or flag, a missing argument, an
-/// unclosed heredoc, an instruction before the first `FROM`, or no `FROM` at all.
+/// unclosed heredoc, an instruction before the first `FROM`, or no `FROM` at all. Also if the file is too large.
 pub fn parse(name: &str, source: &[u8]) -> Result<Dockerfile, Error> {
+    limits::check(name, source, limits::MAX_DOCKERFILE_LINES)?;
+
     let source = match std::str::from_utf8(source) {
         Ok(source) => source,
         Err(error) => return Err(not_text(source, error.valid_up_to()).in_file(name)),

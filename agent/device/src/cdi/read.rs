@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use hoist_toolbox::json::JsonDocument;
+use hoist_toolbox::{json::JsonDocument, nesting, text_file};
 
 use super::{CdiSpec, check};
 use crate::{DeviceError, Result};
@@ -12,7 +12,7 @@ use crate::{DeviceError, Result};
 /// # Errors
 /// [`DeviceError::Cdi`] with the file and the key.
 pub fn read(path: &Path) -> Result<CdiSpec> {
-    let text = fs_err::read_to_string(path).map_err(|error| DeviceError::Cdi {
+    let text = text_file::read_at(path).map_err(|error| DeviceError::Cdi {
         path: path.to_owned(),
         key: ".".into(),
         reason: error.to_string(),
@@ -31,6 +31,7 @@ pub fn parse(path: &Path, text: &str) -> Result<CdiSpec> {
         let key = || Some(document.path()).filter(|path| !path.is_empty()).unwrap_or_else(|| ".".into());
         document.read_bare().map_err(|error| fail(key(), error.to_string()))?
     } else {
+        nesting::check_yaml(text).map_err(|error| fail(".".into(), error.to_string()))?;
         serde_path_to_error::deserialize(serde_yaml::Deserializer::from_str(text))
             .map_err(|error| fail(error.path().to_string(), error.inner().to_string()))?
     };

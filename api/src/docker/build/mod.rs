@@ -15,7 +15,7 @@ use axum::{
 use bytes::Bytes;
 use hoist_build::{
     BuildError, PruneOptions,
-    dockerfile::{self, Platform, ignore_file_names},
+    dockerfile::{self, Platform},
 };
 use serde_json::{Value, json};
 
@@ -59,8 +59,7 @@ pub async fn build(
     }
     order.dockerfile = build::read_context_file(context.path(), &name)?;
     order.dockerfile_name = name.rsplit('/').next().unwrap_or("Dockerfile").to_owned();
-    let ignore =
-        ignore_file_names(&name).into_iter().find_map(|file| build::read_context_file(context.path(), &file).ok());
+    let ignore = build::read_ignore_file(context.path(), &name)?;
     order.platforms.iter().try_for_each(|platform| known_platform(platform))?;
     let wrong = |error: dockerfile::Error| ApiError::bad_request(format!("dockerfile parse error: {error}"));
     let (file, _, plan) = build::plan(&order).map_err(wrong)?;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_build::{
     context::{ContextManifest, walk, write_files},
-    dockerfile::{IgnoreFile, ignore_file_names},
+    dockerfile::{IgnoreFile, MAX_FILE_BYTES, check_size, ignore_file_names},
 };
 use hoist_cli_base::{Context, client::reader_body, failure::Failure};
 use hoist_docker::dto::build::{BuildRequestBody, ContextRef, ContextUploadResponse};
@@ -270,7 +270,9 @@ async fn stdin(
         start.get(257..262) == Some(b"ustar".as_slice()) || compressed.iter().any(|magic| start.starts_with(magic));
     if !is_archive {
         let mut text = start;
-        input.read_to_end(&mut text).await?;
+        input.take(MAX_FILE_BYTES as u64).read_to_end(&mut text).await?;
+        check_size("standard input", &text).map_err(|error| Failure::from_error(&error))?;
+
         order.dockerfile = String::from_utf8(text).map_err(|_| {
             Failure::new("standard input is neither an archive (tar, plain or compressed) nor a Dockerfile")
         })?;

@@ -46,10 +46,16 @@ pub async fn queue(cx: &Context, args: QueueArgs) -> CommandResult {
 /// Parses the queue's rules. An empty file is refused, as it is most likely a mistake: the wrong file, or a command
 /// that failed before the pipe.
 fn read(text: &str) -> Result<QueueSpec, String> {
+    hoist_toolbox::nesting::check_yaml(text).map_err(|error| error.to_string())?;
+
     match serde_yaml::from_str::<Option<QueueSpec>>(text) {
         Ok(Some(rules)) => Ok(rules),
         Ok(None) => Err("contains no rules; to restore the default rules, use a file with {}".into()),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error
+            .to_string()
+            .replace("expected u32", "expected a whole number from 0 to 4294967295")
+            .replace("expected i32", "expected a whole number")
+            .replace("expected f64", "expected a number")),
     }
 }
 

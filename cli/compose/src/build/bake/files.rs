@@ -7,7 +7,7 @@ use std::{
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_compose::model::{Build, Project, Service};
-use hoist_toolbox::json;
+use hoist_toolbox::{json, nesting::bracket_depth};
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -74,7 +74,7 @@ fn evaluate(
     for (path, kind) in texts {
         match kind {
             BakeFileFormat::Compose => {}
-            BakeFileFormat::Hcl(text) if depth(text) > MAX_BRACKET_DEPTH => {
+            BakeFileFormat::Hcl(text) | BakeFileFormat::Json(text) if bracket_depth(text) > MAX_BRACKET_DEPTH => {
                 let message = format!("{}: brackets are nested more than {MAX_BRACKET_DEPTH} deep", path.display());
                 return Err(Failure::new(message));
             }
@@ -96,20 +96,6 @@ fn evaluate(
         given.insert(name, value);
     }
     written.evaluate(&|name| given.get(name).map(|value| (*value).to_owned()).or_else(|| std::env::var(name).ok()))
-}
-
-/// Returns the nesting depth of brackets. Those in strings count as well, because strings can contain expressions.
-fn depth(text: &str) -> usize {
-    let (mut open, mut most) = (0_usize, 0);
-    for byte in text.bytes() {
-        match byte {
-            b'(' | b'[' | b'{' => open += 1,
-            b')' | b']' | b'}' => open = open.saturating_sub(1),
-            _ => {}
-        }
-        most = most.max(open);
-    }
-    most
 }
 
 enum BakeFileFormat {
