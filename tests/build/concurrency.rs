@@ -88,7 +88,7 @@ fn targets_build_in_parallel_and_share_steps() {
     host.hoist(&["image", "inspect", "one:baked"]).fails(1);
     host.hoist(&[&["bake", "--load", "one"][..], &set].concat()).ok();
     assert_eq!(read(&host, "one:baked", "/me"), "one\n");
-    let text = host.hoist(&["bake", "--no-cache", "both", "--set", "two.args.ME=no/where"]).fails(1);
+    let text = host.hoist(&["bake", "both", "--set", "two.args.ME=no/where"]).fails(1);
     assert!(text.contains("hoist: target two: Dockerfile:5"), "{text}");
     let raw = host.hoist(&["bake", "--progress", "rawjson", "both"]);
     let events: Vec<Value> = raw.stderr.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();

@@ -17,7 +17,7 @@ use crate::tree::{
     ConfinedRoot, CopyDestination, FileSelection, ModeChange, NoDigests, SelectOptions, cleaned, copy, digest,
     find_owner, make_dirs, select, share, subtree, write_inline,
 };
-use crate::{BuildBackend, BuildError, DraftLayer, GitSource};
+use crate::{BuildBackend, BuildError, BuildEvent, DraftLayer, GitSource};
 
 /// The files that a `COPY` copies.
 pub(super) struct SelectedFiles {
@@ -193,17 +193,16 @@ impl<W: BuildBackend> GraphSolver<W> {
             };
             for selection in &chosen.selections {
                 let found = selection.sources;
-                // After a directory or an archive, the destination is a directory. Files would overwrite each other.
-                let needs_directory = found > 1 && !to.directory;
-                // If there are several files, each may be an archive.
-                let parts = if step.unpack && found > 1 {
+                // Each match may be an archive, or give the destination its kind: a directory makes it one.
+                let may_overwrite = found > 1 && !to.directory && !tree.is_dir(&to.path);
+                let parts = if may_overwrite || (step.unpack && found > 1) {
                     selection.split().into_iter().map(Arc::new).collect()
                 } else {
                     vec![Arc::clone(selection)]
                 };
                 // Another source may overwrite the same files.
                 let share = lasting && chosen.selections.len() == 1 && parts.len() == 1;
-                let to = CopyDestination { directory: to.directory || found > 1, share, ..to.clone() };
+                let to = CopyDestination { share, ..to.clone() };
                 for part in parts {
                     // A pattern without matches does not create the directory either.
                     if part.items.is_empty()
@@ -212,18 +211,18 @@ impl<W: BuildBackend> GraphSolver<W> {
                     {
                         continue;
                     }
-                    if needs_directory
-                        && !tree.is_dir(&to.path)
-                        && part.split().first().is_none_or(|first| first.single_file)
-                    {
-                        return Err(BuildError::Request(format!(
-                            "the pattern matches {found} files, so the destination must be a directory: write it with a / at its end"
-                        )));
-                    }
                     let (from, tree, to) = (Arc::clone(&from), Arc::clone(&tree), to.clone());
                     let cancel = self.cancel.clone();
                     let copied = blocking(move || copy(&from, &part, &tree, &to, &|| cancel.is_cancelled()));
                     left.extend(copied.await?);
+                }
+
+                if may_overwrite && !tree.is_dir(&to.path) {
+                    let message = format!(
+                        "the pattern matches {found} files, and {} is the last of them; to copy all, end the destination with /",
+                        step.destination
+                    );
+                    self.tell(BuildEvent::Warning { message, span: Some(self.graph.nodes[id].span) });
                 }
             }
         }

@@ -89,6 +89,8 @@ pub(crate) struct GraphSolver<W: BuildBackend> {
     selected: Vec<OnceCell<Arc<copy::SelectedFiles>>>,
     /// Maps definition keys to content keys, as far as this build has needed them.
     aliases: Mutex<BTreeMap<String, String>>,
+    /// The caches that this build has mounted so far, by id.
+    mount_uses: Mutex<HashMap<String, Arc<mounts::CacheMountUse>>>,
     told: Mutex<HashMap<NodeId, ()>>,
     failure: Mutex<Option<BuildError>>,
     pub tasks: TaskTracker,
@@ -125,6 +127,7 @@ impl<W: BuildBackend> GraphSolver<W> {
             trees: std::iter::repeat_with(OnceCell::new).take(count).collect(),
             selected: std::iter::repeat_with(OnceCell::new).take(count).collect(),
             aliases: Mutex::default(),
+            mount_uses: Mutex::default(),
             told: Mutex::default(),
             failure: Mutex::default(),
             tasks: TaskTracker::new(),

@@ -3,22 +3,32 @@
 use std::collections::HashMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use hoist_toolbox::hex;
 use sha2::{Digest, Sha256};
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::{OnceCell, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::{GraphSolver, blocking};
 use crate::dockerfile::CacheSharing;
 use crate::graph::{FileOrigin, MountKind, NodeId, StepNode, StepOp};
 use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, cleaned, copy, subtree};
-use crate::{BuildBackend, BuildError};
+use crate::{BuildBackend, BuildError, BuildEvent};
 
 /// The cache mounts of one builder, below `<root>/mounts/<id's digest>/<number>`.
 pub(crate) struct CacheMounts {
     root: PathBuf,
     locks: Mutex<HashMap<PathBuf, Arc<RwLock<()>>>>,
+    uses: Mutex<HashMap<String, Weak<CacheMountUse>>>,
+}
+
+/// Shared by the running builds that have mounted a cache. The first of them decides what it starts with.
+pub(super) type CacheMountUse = OnceCell<InitialContents>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InitialContents {
+    Kept,
+    Emptied,
 }
 
 /// A cache mount that a command is using.
@@ -34,7 +44,24 @@ enum CacheMountGuard {
 
 impl CacheMounts {
     pub(crate) fn new(root: PathBuf) -> Self {
-        Self { root, locks: Mutex::default() }
+        Self { root, locks: Mutex::default(), uses: Mutex::default() }
+    }
+
+    fn begin_use(&self, id: &str) -> Arc<CacheMountUse> {
+        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        uses.retain(|_, usage| usage.strong_count() > 0);
+
+        let usage = uses.get(id).and_then(Weak::upgrade).unwrap_or_default();
+        uses.insert(id.to_owned(), Arc::downgrade(&usage));
+        usage
+    }
+
+    /// Removes all directories of a cache.
+    fn empty(&self, id: &str) -> Result<(), BuildError> {
+        for entry in fs_err::read_dir(self.place(id)).into_iter().flatten().flatten() {
+            self.remove(&entry.path())?;
+        }
+        Ok(())
     }
 
     fn place(&self, id: &str) -> PathBuf {
@@ -116,6 +143,8 @@ impl<W: BuildBackend> GraphSolver<W> {
         let mut locked: Vec<(usize, LockedCacheMount)> = Vec::new();
         for (at, kind) in wanted {
             let MountKind::Cache { id, from, source, sharing, mode, uid, gid, .. } = kind else { continue };
+            self.prepare_mount(id, node).await?;
+
             // A command that mounts a cache at two places must not wait for itself.
             let own =
                 locked.iter().any(|(_, other)| other.path.parent() == Some(self.shared.mounts.place(id).as_path()));
@@ -131,6 +160,31 @@ impl<W: BuildBackend> GraphSolver<W> {
         }
         locked.sort_by_key(|(at, _)| *at);
         Ok(locked.into_iter().map(|(_, locked)| locked).collect())
+    }
+
+    /// Empties a cache before its first use, if `--no-cache` applies to a step that mounts it. A cache that another
+    /// running build has used is kept, as that build's later steps may need what its earlier ones have stored.
+    async fn prepare_mount(&self, id: &str, node: &StepNode) -> Result<(), BuildError> {
+        let usage = self.shared.mounts.begin_use(id);
+        let earlier =
+            self.mount_uses.lock().unwrap_or_else(PoisonError::into_inner).insert(id.to_owned(), Arc::clone(&usage));
+        let must_empty = self.graph.nodes.iter().any(|node| node.fresh && mounts_cache(node, id));
+
+        let prepare = || async move {
+            if !must_empty {
+                return Ok(InitialContents::Kept);
+            }
+            let shared = Arc::clone(&self.shared);
+            let id = id.to_owned();
+            blocking(move || shared.mounts.empty(&id)).await.map(|()| InitialContents::Emptied)
+        };
+        let contents = *usage.get_or_try_init(prepare).await?;
+
+        if must_empty && contents == InitialContents::Kept && earlier.is_none() {
+            let message = format!("the cache mount {id} was not emptied, because another build is using it");
+            self.tell(BuildEvent::Warning { message, span: Some(node.span) });
+        }
+        Ok(())
     }
 
     /// Creates a cache mount's directory with its initial contents. It becomes visible once it is complete.
@@ -177,4 +231,9 @@ impl<W: BuildBackend> GraphSolver<W> {
             Err(error) => Err(fail(error)),
         }
     }
+}
+
+fn mounts_cache(node: &StepNode, cache: &str) -> bool {
+    let StepOp::Run(run) = &node.op else { return false };
+    run.mounts.iter().any(|mount| matches!(&mount.kind, MountKind::Cache { id, .. } if id == cache))
 }

@@ -29,7 +29,7 @@ const MAX_OPEN_DIRS: usize = 32;
 pub(crate) struct CopyDestination {
     /// The absolute path in the tree.
     pub path: PathBuf,
-    /// Whether the destination has a trailing slash, or there are several sources.
+    /// Whether the destination has a trailing slash.
     pub directory: bool,
     /// Whether a source directory is copied itself, with its owner and mode. `COPY` only copies its contents.
     pub whole: bool,

@@ -69,7 +69,7 @@ pub(crate) struct SelectedItem {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FileSelection {
     pub items: Vec<SelectedItem>,
-    /// The number of sources after patterns were matched: if there are several, the destination must be a directory.
+    /// The number of sources after patterns were matched.
     pub sources: usize,
     /// Where each source begins in `items`.
     pub starts: Vec<usize>,

@@ -156,7 +156,6 @@ pub fn sources_are_found_as_documented() {
         assert!(build(&engine, ignoring).await.error().contains("excluded by .dockerignore"));
         for (line, words) in [
             ("COPY out/passwd /x", "not found"),
-            ("COPY *.txt /x", "/ at its end"),
             ("COPY [a /x/", "\"[a\""),
             ("COPY --from=nostage a /x", "nostage"),
             ("ADD git@example.org:a/b.git /x", "git"),
