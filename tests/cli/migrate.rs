@@ -206,6 +206,28 @@ fn standalone_containers_move_with_their_settings_and_data() {
 }
 
 #[test]
+fn images_that_docker_cannot_save_come_from_the_registry_or_the_container() {
+    let mut host = TestHost::new();
+    let image = format!("{}/app:1", host.registry());
+    let docker = Dockerd::start(&host);
+    // Without the record of a layer's archive, saving fails as it does when containerd's store lacks a blob.
+    let script = "docker import -c 'ENV A=kept' busybox.tar gone
+         docker create --name orphan gone sh -c 'echo $A'
+         docker rmi -f $(docker images -q gone)
+         docker tag busybox $0
+         docker push $0
+         docker create --name pulled $0 echo pulled
+         rm docker/image/*/layerdb/sha256/*/tar-split.json.gz
+         ! docker save $0 -o saved.tar";
+    run(docker.command("sh").args(["-ec", script, &image])).ok();
+
+    assert!(host.hoist(&["migrate", "-y", "orphan", "pulled"]).ok().contains("its files become the image"));
+
+    assert_eq!(host.hoist(&["start", "-a", "orphan"]).ok(), "kept\n");
+    assert_eq!(host.hoist(&["start", "-a", "pulled"]).ok(), "pulled\n");
+}
+
+#[test]
 fn project_moves_with_its_anonymous_volumes_if_its_variables_match() {
     let host = TestHost::new();
     let docker = Dockerd::start(&host);

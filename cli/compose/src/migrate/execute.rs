@@ -19,7 +19,7 @@ use hoist_docker::dto::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{
-    images,
+    image_fallback, images,
     inventory::{self, Container},
     networks,
     plan::Plan,
@@ -170,6 +170,14 @@ impl<'a> Migration<'a> {
         if let Some(step) = self.plan.steps().into_iter().find(is_missing) {
             return Err(Failure::new(format!("it needs {step}")));
         }
+        if let (Definition::Container(_), Some(container)) = (&workload.definition, workload.containers.first())
+            && !workload.has_image_of(container)
+        {
+            let row = workload.step.to_string();
+            self.board.set(&row, &row, "Copying", ProgressStatus::Working, None);
+            return image_fallback::import_files(self.context, self.source, container).await;
+        }
+
         let Definition::Project(project) = &workload.definition else { return Ok(()) };
         let copy = |container: &Container| (container.id.clone(), self.image_of(workload, container));
         let copies =

@@ -17,10 +17,11 @@ use hoist_cli_base::{
     progress::{ProgressBoard, ProgressStatus},
 };
 use hoist_docker::dto::image::{ImageInspectResponse, ImageListEntry, ProgressMessage};
-use hoist_image::Reference;
+use hoist_image::{Platform, Reference};
 use http_body_util::BodyExt;
 
 use super::{
+    image_fallback,
     inventory::Container,
     source::SourceEngine,
     step::{Action, ObjectKind, Step},
@@ -33,7 +34,9 @@ pub struct PlannedImage {
     pub step: Step,
     /// The names that Hoist lacks; the id for an image without a name.
     missing: Vec<String>,
-    layers: Vec<String>,
+    original: ImageInspectResponse,
+    /// The platform to request, as JSON, if it is not this machine's.
+    platform: Option<String>,
 }
 
 /// Returns an image's id with its algorithm, which Podman omits in some places.
@@ -78,9 +81,35 @@ fn is_same_image(one: &ImageInspectResponse, other: &ImageInspectResponse) -> bo
         || one.root_fs.layers == other.root_fs.layers && created(one) == created(other)
 }
 
+/// Inspects an image for the platform that is to be copied, and returns that too unless it is this machine's.
+async fn inspect_original(source: &SourceEngine, id: &str) -> Result<(ImageInspectResponse, Option<String>), Failure> {
+    let request = || source.client.get(format!("/images/{id}/json"));
+    let image: ImageInspectResponse = match request().flag("manifests", true).answer().await {
+        Err(error) if error.status() == Some(404) => ImageInspectResponse::default(),
+        image => image?,
+    };
+    let Some(platform) = foreign_platform(&image) else { return Ok((image, None)) };
+
+    let platform = serde_json::to_string(platform)?;
+    let image = request().query("platform", &platform).answer().await?;
+    Ok((image, Some(platform)))
+}
+
+/// Chooses among the platforms that containerd's store has of an image: one that containers use, and preferably this
+/// machine's, for which it returns `None`.
+fn foreign_platform(image: &ImageInspectResponse) -> Option<&Platform> {
+    let is_foreign = |platform: &Platform| platform.architecture != Platform::host().architecture;
+    let present = image.manifests.iter().flatten().filter_map(|manifest| {
+        manifest.image_data.as_ref().filter(|data| manifest.available || data.size.unpacked > 0)
+    });
+
+    let chosen = present.min_by_key(|data| (data.containers.is_empty(), is_foreign(&data.platform)))?;
+    is_foreign(&chosen.platform).then_some(&chosen.platform)
+}
+
 pub async fn plan(context: &Context, source: &SourceEngine, image: &ImageListEntry) -> Result<PlannedImage, Failure> {
     let id = full_id(&image.id);
-    let theirs = inspect(&source.client, &id).await?.unwrap_or_default();
+    let (theirs, platform) = inspect_original(source, &id).await?;
     let mut names: Vec<&str> = tags(image).collect();
     let mut step = Step::new(ObjectKind::Image, names.first().copied().unwrap_or(&short_id(&id, false)), Action::Copy);
     step.key.1.clone_from(&id);
@@ -105,7 +134,7 @@ pub async fn plan(context: &Context, source: &SourceEngine, image: &ImageListEnt
     if missing.is_empty() && step.action == Action::Copy {
         step.action = Action::Exists;
     }
-    Ok(PlannedImage { step, missing, layers: theirs.root_fs.layers })
+    Ok(PlannedImage { step, missing, original: theirs, platform })
 }
 
 /// Copies an image, and returns its id in Hoist.
@@ -118,18 +147,45 @@ pub async fn copy(
     let received = Arc::new(AtomicU64::new(0));
     let mut transfer = Box::pin(transfer(context, source, image, received.clone()));
     let (row, size) = (image.step.to_string(), image.step.size.unwrap_or(0));
-    let name = loop {
+    let transferred = loop {
         let done = received.load(Ordering::Relaxed);
         board.set(&row, &row, "Copying", ProgressStatus::Working, Some((done, size.max(done))));
         if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut transfer).await {
-            break result?;
+            break result;
         }
     };
+
+    let name = match transferred {
+        Err(failure) if !image.original.repo_digests.is_empty() => {
+            board.set(&row, &row, "Pulling", ProgressStatus::Working, None);
+            pull_instead(context, image).await.map_err(|error| {
+                Failure::new(format!("{failure}; pulling it failed too: {error}")).hint(format!(
+                    "log in to its registry with \"hoist login\", or build it again under {}; then migrate again",
+                    source.name
+                ))
+            })?
+        }
+        result => result?,
+    };
+
     // Loading has checked the layers' contents against these digests.
     match inspect(&context.client, &name).await? {
-        Some(copy) if copy.root_fs.layers == image.layers => Ok(copy.id),
+        Some(copy) if copy.root_fs.layers == image.original.root_fs.layers => Ok(copy.id),
         _ => Err(Failure::new(format!("the copy does not have the layers of {}'s image", source.name))),
     }
+}
+
+/// Pulls an image from the registry that it came from, and gives it its names. Returns a reference to it.
+async fn pull_instead(context: &Context, image: &PlannedImage) -> Result<String, Failure> {
+    let original = &image.original;
+    let platform = format!("{}/{}/{}", original.os, original.architecture, original.variant.as_deref().unwrap_or(""));
+    let pulled =
+        image_fallback::pull_by_digest(context, &original.repo_digests, platform.trim_end_matches('/')).await?;
+
+    for name in image.missing.iter().filter(|name| !name.starts_with("sha256:")) {
+        image_fallback::tag(context, &pulled, name).await?;
+    }
+    Ok(pulled)
 }
 
 /// Returns the name or id under which the image was loaded.
@@ -141,6 +197,7 @@ async fn transfer(
 ) -> Result<String, Failure> {
     let request =
         image.missing.iter().fold(source.client.get("/images/get"), |request, name| request.query("names", name));
+    let request = request.query_opt("platform", image.platform.as_ref());
     let archive = request.send().await?.into_body().map_err(io::Error::other).map_frame(move |frame| {
         received.fetch_add(frame.data_ref().map_or(0, |data| data.len() as u64), Ordering::Relaxed);
         frame
@@ -157,4 +214,28 @@ async fn transfer(
         }
     }
     loaded.ok_or_else(|| Failure::new(format!("{}'s archive contains no image", source.name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_platform_is_copied_if_only_it_is_present_or_in_use() {
+        let manifest = |architecture: &str, available: bool, containers: usize| {
+            let platform = json!({"os": "linux", "architecture": architecture});
+            let data = json!({"Platform": platform, "Containers": vec!["id"; containers]});
+            json!({"ID": "", "Available": available, "ImageData": data})
+        };
+
+        for (has_native, containers, is_foreign) in [(false, 0, true), (true, 1, true), (true, 0, false)] {
+            let manifests =
+                [manifest("other", true, containers), manifest(&Platform::host().architecture, has_native, 0)];
+            let image = serde_json::from_value(json!({"Manifests": manifests})).unwrap();
+
+            assert_eq!(foreign_platform(&image).is_some(), is_foreign);
+        }
+    }
 }

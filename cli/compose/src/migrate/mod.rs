@@ -9,6 +9,7 @@
 mod containers;
 mod execute;
 mod guard;
+mod image_fallback;
 mod images;
 mod inventory;
 mod networks;

@@ -9,8 +9,8 @@ use hoist_args::{
     ProgressMode,
     compose::{ContainerCreationArgs, ProjectArgs},
 };
-use hoist_cli_base::{Context, client::path_segment, failure::Failure};
-use hoist_cli_engine::image::{name, pull};
+use hoist_cli_base::{Context, failure::Failure};
+use hoist_cli_engine::image::pull;
 use hoist_compose::model::{DependencySelection, MountKind, Project, Service};
 use hoist_proto::{
     label,
@@ -18,7 +18,7 @@ use hoist_proto::{
 };
 
 use super::{
-    images,
+    image_fallback, images,
     inventory::{self, Container, label_of},
 };
 use crate::compose;
@@ -113,11 +113,7 @@ impl LoadedProject {
             let container = containers.iter().rfind(|container| service_of(container) == service.name);
             match container.and_then(|container| copies.get(&container.id)) {
                 // Compose V1 and Podman give other names to the images that they build.
-                Some(copy) if !image.contains('@') => {
-                    let (repository, tag) = name::split(&image);
-                    let request = context.client.post(format!("/images/{}/tag", path_segment(copy)));
-                    request.query("repo", repository).query("tag", tag).done().await?;
-                }
+                Some(copy) if !image.contains('@') => image_fallback::tag(context, copy, &image).await?,
                 _ if service.build.is_some() => {}
                 _ => {
                     pull::fetch(context, &image, service.platform.as_deref(), self.args.progress.unwrap_or_default())

@@ -9,7 +9,7 @@ use hoist_proto::label;
 
 use super::{
     containers::{self, ORIGINAL_ID_LABEL},
-    images,
+    image_fallback, images,
     inventory::{self, Container, Inventory, label_of},
     networks,
     projects::{self, LoadedProject},
@@ -177,12 +177,17 @@ impl Workload {
                 return Err(format!("runs under both {} and Hoist; stop one of them", around.source.name));
             }
             Some(_) => self.step.action = if is_active { Action::Move } else { Action::Exists },
-            None if !self.has_image_of(container) => return Err("its image has been removed".to_owned()),
             None => {
                 let (networks, is_podman) = (&around.theirs.networks, around.source.is_podman());
                 let request = containers::create_request(container, around.containers, networks, is_podman)?;
                 self.definition = Definition::Container(Box::new(request));
                 self.step.action = if is_active { Action::Move } else { Action::Create };
+
+                if !self.has_image_of(container) {
+                    let image = image_fallback::name_of_export(container);
+                    self.step.notes.push(format!("its image has been removed, so its files become the image {image}"));
+                    self.image_names.insert(container.id.clone(), image);
+                }
             }
         }
         Ok(())
