@@ -17,6 +17,7 @@ use super::{
     CommandResult, Context, Exit,
     args::{Cli, Command, GlobalFlags, LogLevel, session::SessionCommand, system::SystemCommand},
     client::{Autostart, Client, DaemonHost, TlsFiles},
+    client_plugin::PluginCall,
     commands::{self, daemon::DaemonEntryPoints},
     completion,
     contexts::{self, ContextStore, DaemonSelection, env},
@@ -105,8 +106,9 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
         printer.text(help::overview())?;
         return Ok(Exit::OK);
     }
-    let cli = match parse(args) {
+    let cli = match parse(args.clone()) {
         Ok(cli) => cli,
+        Err(error) if error.kind() == ErrorKind::InvalidSubcommand => return run_plugin(&args, &error, printer),
         Err(error) => return usage(&error, printer),
     };
     let Cli { mut global, command } = cli;
@@ -168,6 +170,19 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
     }
 }
 
+/// Runs the plugin that has the name of an unknown command. Without one, reports the parser's error.
+fn run_plugin(args: &[OsString], error: &clap::Error, printer: Printer) -> CommandResult {
+    let Some(call) = PluginCall::parse(args) else { return usage(error, printer) };
+    let config_dir = config_dir(&call.global);
+    let Some(program) = call.find_program(&config_dir) else { return usage(error, printer) };
+
+    let client = client(&call.global, false)?;
+    let context = contexts::current(&choice(&call.global), &ContextStore::in_config_dir(&config_dir))?;
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(call.run(&program, &client, &context, &config_dir))
+}
+
 /// Parses a command line by Docker's rules: the last of several values counts, the word after a flag is its value even
 /// if it begins with a dash, and flags without a value also accept `--flag=true` and `--flag=false`.
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
@@ -184,6 +199,13 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
             Ok(mut matches) => return Cli::from_arg_matches_mut(&mut matches).map_err(|err| err.format(&mut command)),
             Err(error) => error,
         };
+        if error.kind() == ErrorKind::UnknownArgument
+            && let Some(words) = early_builder_flag(&mut args)
+        {
+            words.rotate_right(1);
+            continue;
+        }
+
         let switch = match error.kind() {
             ErrorKind::TooManyValues => switch_with_value(&args, &error),
             ErrorKind::UnknownArgument => short_switch_with_value(&args, &error),
@@ -204,6 +226,19 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
             None => return Err(error),
         }
     }
+}
+
+/// Finds `--builder NAME` before a subcommand of `buildx`, and returns it together with that subcommand.
+fn early_builder_flag(args: &mut [OsString]) -> Option<&mut [OsString]> {
+    let is_parent = |word: &OsString| word == "buildx" || word == "builder" || word == "imagetools";
+    let is_flag = |word: &OsString| word == "--builder" || word.as_encoded_bytes().starts_with(b"--builder=");
+
+    let flag = 1 + args.windows(2).position(|pair| is_parent(&pair[0]) && is_flag(&pair[1]))?;
+    let subcommand = if args[flag] == "--builder" { flag + 2 } else { flag + 1 };
+    if is_flag(args.get(subcommand)?) {
+        return None;
+    }
+    args.get_mut(flag..=subcommand)
 }
 
 /// Returns whether the error may come from a flag's value that was taken for another flag.

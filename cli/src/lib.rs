@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod client_plugin;
 pub mod commands;
 mod completion;
 mod entry;

@@ -121,7 +121,7 @@ fn owner_of_copied_files_depends_on_the_request() {
         host.other("curl", &["-fsS", "--unix-socket", host.socket().to_str().unwrap(), "-T", "owned.tar", &url]).ok();
         assert_eq!(owner(), expected, "{query}");
     }
-    for (command, expected) in [("cp -a owned box:/", "11:12\n"), ("cp owned box:/", "0:0\n")] {
+    for (command, expected) in [("cp -a owned box:/", "11:12\n"), ("cp owned box:/", "11:12\n")] {
         hoist(&host, command).ok();
         assert_eq!(owner(), expected, "{command}");
     }

@@ -136,9 +136,6 @@ fn buildx_has_a_single_builder() {
         (&["build", "--isolation", "hyperv", "context"], 125, "--isolation hyperv is not supported"),
         (&["use", "x"], 1, "there is no builder \"x\""),
         (&["inspect", "x"], 1, "there is no builder \"x\""),
-        (&["create", "--use", "--name", "x"], 1, "buildx create is not supported"),
-        (&["rm", "-f", "x"], 1, "buildx rm is not supported"),
-        (&["stop"], 1, "buildx stop is not supported"),
         (&["history", "ls"], 1, "buildx history is not supported"),
         (&["bake", "--call", "outline"], 125, "--call outline is not supported"),
     ] {

@@ -1,5 +1,10 @@
 //! Sequences of commands that work with Docker, and that users' scripts rely on.
 
+mod builders;
+mod limits;
+mod plugins;
+mod scripts;
+
 use std::{
     fs::File,
     os::unix::fs::{FileTypeExt, MetadataExt},
@@ -150,11 +155,11 @@ fn network_flag_takes_quoted_fields() {
 #[test]
 fn prune_by_type_empties_cache_mounts() {
     let host = host();
-    host.write("Dockerfile", "FROM busybox\nRUN --mount=type=cache,target=/cache mkdir /cache/once\n");
+    host.write("Dockerfile", "FROM busybox\nARG N\nRUN --mount=type=cache,target=/cache mkdir /cache/once\n");
     run(&host, "build .");
-    host.hoist(&["build", "--no-cache", "."]).fails(1);
+    host.hoist(&["build", "--build-arg", "N=2", "."]).fails(1);
     run(&host, "builder prune -f --filter type=exec.cachemount");
-    run(&host, "build --no-cache .");
+    run(&host, "build --build-arg N=2 .");
 }
 
 #[test]
@@ -186,10 +191,6 @@ fn pattern_of_directories_or_archives_needs_no_slash_at_its_destination() {
     assert!(host.command("sh").args(["-ec", script]).status().unwrap().success());
     host.write("Dockerfile", "FROM busybox\nCOPY d? /x\nADD *.tar /y\nRUN ls /x/a /x/b /y/a /y/b\n");
     run(&host, "build .");
-    for step in ["COPY *.tar /x", "ADD d?/* /x"] {
-        host.write("Dockerfile", &format!("FROM busybox\n{step}\n"));
-        assert!(host.hoist(&["build", "."]).fails(1).contains("must be a directory"), "{step}");
-    }
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn typos_are_reported_with_suggestions() {
 
 #[test]
 fn invalid_arguments_exit_with_125_before_any_action() {
-    let cases: [&[&str]; 15] = [
+    let cases: [&[&str]; 14] = [
         &["run", "--memory", "lots", "x"],
         &["run", "--cpus", "many", "x"],
         &["run", "-p", "99999:80", "x"],
@@ -118,7 +118,6 @@ fn invalid_arguments_exit_with_125_before_any_action() {
         &["run", "--network", "host", "--ip", "10.0.0.1", "x"],
         &["run", "--env-file", "/nowhere/env", "x"],
         &["run", "--isolation", "hyperv", "x"],
-        &["run", "--use-api-socket", "x"],
         &["run", "--detach-keys", "ctrl-!", "x"],
         &["ps", "--filter", "running"],
     ];

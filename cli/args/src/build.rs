@@ -4,7 +4,11 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
-use super::ListFormat;
+use super::{
+    ListFormat,
+    builders::{BuildxCreateArgs, BuildxRmArgs, BuildxStopArgs},
+    image::ContentTrustFlag,
+};
 
 // `hoist buildx …` and `hoist builder …`
 #[derive(Debug, Subcommand)]
@@ -16,9 +20,8 @@ pub enum BuildxCommand {
     /// Build an image from a Dockerfile
     #[command(visible_alias = "b")]
     Build(Box<BuildArgs>),
-    /// Not available: there is only the builder "default"
-    #[command(hide = true)]
-    Create(UnsupportedCommandArgs),
+    /// Create a builder: another name for the builder of the daemon
+    Create(Box<BuildxCreateArgs>),
     /// Show disk usage of the build cache
     Du(BuildxDuArgs),
     /// Not available: finished builds are not recorded
@@ -37,13 +40,11 @@ pub enum BuildxCommand {
     Ls(BuildxLsArgs),
     /// Remove build cache
     Prune(BuilderPruneArgs),
-    /// Not available: the builder is part of the daemon
-    #[command(hide = true)]
-    Rm(UnsupportedCommandArgs),
-    /// Not available: the builder stops with the daemon
-    #[command(hide = true)]
-    Stop(UnsupportedCommandArgs),
-    /// Select a builder; "default" is the only one
+    /// Remove builders; the build cache stays
+    Rm(BuildxRmArgs),
+    /// Mark a builder as inactive until its next use
+    Stop(BuildxStopArgs),
+    /// Select the current builder
     Use(BuildxUseArgs),
     /// Show version information
     Version(BuildxVersionArgs),
@@ -97,7 +98,7 @@ pub struct BuildArgs {
     /// Add an annotation to the image's manifest
     #[arg(long = "annotation", value_name = "NAME=VALUE")]
     pub annotations: Vec<String>,
-    /// Do not use the build cache
+    /// Do not use the build cache, and empty the cache mounts
     #[arg(long)]
     pub no_cache: bool,
     /// Do not use the build cache for these stages
@@ -204,6 +205,8 @@ pub struct BuildArgs {
     pub compress: bool,
     #[command(flatten)]
     pub builder: BuilderChoice,
+    #[command(flatten)]
+    pub content_trust: ContentTrustFlag,
     // Parsed only so that the error can explain why the flag is not supported.
     #[arg(long, hide = true)]
     pub squash: bool,
@@ -248,7 +251,7 @@ pub struct BakeArgs {
     /// Store the images locally
     #[arg(long)]
     pub load: bool,
-    /// Do not use the build cache
+    /// Do not use the build cache, and empty the cache mounts
     #[arg(long)]
     pub no_cache: bool,
     /// Always check registries for newer base images
@@ -328,10 +331,10 @@ pub struct BuildxDuArgs {
     pub builder: BuilderChoice,
 }
 
-// `--builder`, for scripts that name the daemon's own builder.
+// `--builder`
 #[derive(Debug, Clone, Default, Args)]
 pub struct BuilderChoice {
-    /// Builder to use; "default" is the only one
+    /// Builder to use
     #[arg(id = "builder", long = "builder", value_name = "NAME", env = "BUILDX_BUILDER", hide_env = true)]
     pub name: Option<String>,
 }
@@ -344,6 +347,8 @@ pub struct BuildxVersionArgs {}
 #[command(after_help = "Example:\n  hoist buildx ls")]
 pub struct BuildxLsArgs {
     #[command(flatten)]
+    pub builder: BuilderChoice,
+    #[command(flatten)]
     pub format: ListFormat,
     /// Accepted for compatibility; output is never truncated
     #[arg(long, hide = true)]
@@ -353,12 +358,12 @@ pub struct BuildxLsArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx inspect --bootstrap")]
 pub struct BuildxInspectArgs {
-    /// Start the builder; it already runs as part of the daemon
+    /// Mark the builder as running
     #[arg(long)]
     pub bootstrap: bool,
     #[command(flatten)]
     pub builder: BuilderChoice,
-    /// Builder to show; "default" is the only one
+    /// Builder to show [default: the current one]
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
 }
@@ -372,7 +377,7 @@ pub struct BuildxUseArgs {
     /// Use the builder in every context; accepted for compatibility
     #[arg(long)]
     pub global: bool,
-    /// Builder to use; "default" is the only one
+    /// Builder to use
     #[arg(value_name = "NAME")]
     pub name: String,
 }

@@ -168,7 +168,7 @@ pub struct CommitArgs {
   hoist cp web:/var/log - | tar tv         stream a tar archive"
 )]
 pub struct CpArgs {
-    /// Keep the files' user and group ids
+    /// Keep the files' user and group ids also when copying out of a container, or into a rootless one
     #[arg(short, long)]
     pub archive: bool,
     /// Follow symbolic links in SRC

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::image::ContentTrustFlag;
+
 // `hoist run`
 #[derive(Debug, Args)]
 #[command(
@@ -15,6 +17,8 @@ use clap::Args;
   hoist run --rm -v \"$PWD\":/src -w /src rust cargo build"
 )]
 pub struct RunArgs {
+    #[command(flatten)]
+    pub content_trust: ContentTrustFlag,
     #[command(flatten)]
     pub create: CreateFlags,
     /// Run in the background and print the container's id
@@ -36,6 +40,8 @@ pub struct RunArgs {
     after_help = "Example:\n  hoist create --name job -v data:/data busybox tar czf /data/all.tgz /srv && hoist start -a job"
 )]
 pub struct CreateArgs {
+    #[command(flatten)]
+    pub content_trust: ContentTrustFlag,
     #[command(flatten)]
     pub create: CreateFlags,
 }
@@ -306,8 +312,8 @@ pub struct SecurityFlags {
     /// Set a kernel parameter in the container's namespaces
     #[arg(long = "sysctl", value_name = "KEY=VALUE")]
     pub sysctl: Vec<String>,
-    /// Mount the daemon's socket and the registry credentials
-    #[arg(long, hide = true)]
+    /// Give the container the daemon's socket and your registry logins; not for jobs
+    #[arg(long)]
     pub use_api_socket: bool,
     /// User namespace: host or private
     #[arg(long, value_name = "MODE")]

@@ -153,6 +153,8 @@ pub struct PruneArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist pull --platform linux/arm64 debian:12")]
 pub struct PullArgs {
+    #[command(flatten)]
+    pub content_trust: ContentTrustFlag,
     /// Download all tags of the repository
     #[arg(short, long)]
     pub all_tags: bool,
@@ -175,6 +177,8 @@ pub struct PullArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist push registry.example.com/team/app:1.2")]
 pub struct PushArgs {
+    #[command(flatten)]
+    pub content_trust: ContentTrustFlag,
     /// Upload all tags of the repository
     #[arg(short, long)]
     pub all_tags: bool,
@@ -227,4 +231,18 @@ pub struct TagArgs {
     pub source: String,
     #[arg(value_name = "TARGET_IMAGE[:TAG]")]
     pub target: String,
+}
+
+// Scripts pass this flag to say what is always the case.
+#[derive(Debug, Clone, Args)]
+pub struct ContentTrustFlag {
+    #[arg(long, hide = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse_disabled_trust)]
+    pub disable_content_trust: Option<bool>,
+}
+
+fn parse_disabled_trust(text: &str) -> Result<bool, &'static str> {
+    ["true", "t", "1"]
+        .contains(&text.to_ascii_lowercase().as_str())
+        .then_some(true)
+        .ok_or("expected true: Docker Content Trust is not supported; pin the image by its digest instead")
 }

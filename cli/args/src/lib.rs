@@ -6,6 +6,7 @@
 
 pub mod backup;
 pub mod build;
+pub mod builders;
 pub mod checkpoint;
 pub mod compose;
 pub mod container;

@@ -6,6 +6,7 @@
 //! - [`printer`] writes data to standard output and messages to standard error; [`format`] has tables and Go templates.
 //! - [`escape`] makes untrusted text safe for terminals; [`credentials`] reads registry credentials in Docker's format.
 //! - [`contexts`] manages named daemons; [`each`] runs a command for several objects.
+//! - [`plugins`] finds the plugins of Docker's command line.
 //! - [`progress`] shows live progress; [`failure`] defines errors with hints and an exit code.
 
 #![forbid(unsafe_code)]
@@ -18,6 +19,7 @@ pub mod each;
 pub mod escape;
 pub mod failure;
 pub mod format;
+pub mod plugins;
 pub mod printer;
 pub mod progress;
 pub mod spec;

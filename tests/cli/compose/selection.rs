@@ -68,7 +68,7 @@ fn rm_removes_containers_that_never_started_when_a_pipe_confirms() {
     host.hoist(&["compose", "create"]).ok();
     host.hoist(&["start", "p-started-1"]).ok();
     let rm = |answer| host.other("sh", &["-c", r#"echo "$1" | "$0" compose rm"#, HOIST, answer]);
-    assert!(rm("n").fails(1).contains("--force"));
+    rm("n").ok();
     assert_eq!(states(&host), ["idle created", "started running"]);
     rm("y").ok();
     assert_eq!(states(&host), ["started running"]);

@@ -106,6 +106,11 @@ impl<'a> DaemonRequest<'a> {
     /// (304).
     #[hoist_toolbox::boxed]
     pub async fn send(self) -> Result<Response<Incoming>, ClientError> {
+        // The daemon would take the path for another route, such as the list of all objects.
+        if self.path.ends_with('/') {
+            return Err(empty_name_error());
+        }
+
         if let Some(printer) = self.client.trace {
             // Without the query, which may have build arguments.
             printer.say(format!("DEBUG: {} {} at {}", self.method, self.path, self.client.host()));
@@ -146,6 +151,11 @@ impl<'a> DaemonRequest<'a> {
             return Ok(response);
         }
         let body = response.into_body().collect().await.map_err(ClientError::Broken)?.to_bytes();
+        if status == StatusCode::NOT_FOUND
+            && self.path.rsplit_once('/').is_some_and(|(object, _)| object.ends_with('/'))
+        {
+            return Err(empty_name_error());
+        }
         Err(ClientError::Refused { status: status.as_u16(), message: refusal(status, &body) })
     }
 
@@ -194,6 +204,11 @@ impl<'a> DaemonRequest<'a> {
         let upgraded = hyper::upgrade::on(response).await.map_err(ClientError::Broken)?;
         Ok((TokioIo::new(upgraded), content_type))
     }
+}
+
+/// Has the status of a missing object, so that `rm --force "$UNSET"` succeeds.
+fn empty_name_error() -> ClientError {
+    ClientError::Refused { status: 404, message: "invalid name or ID: it is empty, or has a stray slash".to_owned() }
 }
 
 fn full(bytes: Bytes) -> RequestBody {

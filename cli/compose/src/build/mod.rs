@@ -25,7 +25,6 @@ use hoist_toolbox::json;
 use options::CallMethod;
 
 pub use bake::{bake_file_for as bake_file_of, run as bake};
-pub use builders::{inspect, ls, reject_unsupported, use_builder, version};
 pub use context::{ContextLocation, ignore_text};
 pub use destination::OutputDestination;
 pub use imagetools::run as imagetools;
@@ -53,6 +52,8 @@ pub struct BuildJob {
 /// `hoist build`
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: BuildArgs) -> CommandResult {
+    builders::activate(cx, &args.builder)?;
+
     let progress = if args.quiet { BuildProgressMode::Quiet } else { args.progress };
     let (call, json) = options::call(&args)?;
     let (quiet, check) = (args.quiet, call == CallMethod::Check);

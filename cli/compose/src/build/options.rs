@@ -12,7 +12,6 @@ use hoist_proto::{
     unit,
 };
 
-use super::builders;
 use super::{
     BuildJob, ContextLocation,
     destination::{OutputFlags, destinations},
@@ -26,7 +25,6 @@ pub fn job(args: BuildArgs) -> Result<BuildJob, Failure> {
     if !args.rm {
         return Err(Failure::usage("--rm=false is not supported: intermediate containers are never kept"));
     }
-    builders::check(&args.builder)?;
     if let Some(other) = args.isolation.as_deref().filter(|kind| !["", "default"].contains(kind)) {
         return Err(Failure::usage(format!(
             "--isolation {other} is not supported: only default is available on Linux"

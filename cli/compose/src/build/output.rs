@@ -30,7 +30,7 @@ pub async fn fetch_all(cx: &Context, id: &str, destinations: &[OutputDestination
                 if layout {
                     return Ok(tar::Archive::new(bridge).unpack(to)?);
                 }
-                archive::unpack(bridge, &to, true, owners).map(drop)
+                archive::unpack(bridge, &to, &archive::TopEntry::OnlyContents, owners).map(drop)
             };
             tokio::task::spawn_blocking(work)
                 .await
@@ -80,7 +80,7 @@ pub async fn fetch_caches(cx: &Context, id: &str, first: usize, paths: &[PathBuf
         let work = move || -> Result<(), Failure> {
             fs_err::create_dir_all(&to)?;
             let new = tempfile::Builder::new().prefix(".new-").tempdir_in(&to)?;
-            archive::unpack(bridge, new.path(), true, false)?;
+            archive::unpack(bridge, new.path(), &archive::TopEntry::OnlyContents, false)?;
             // Replace the index last, because it refers to the other files.
             for name in ["blobs", "oci-layout", "index.json"] {
                 let old = to.join(name);

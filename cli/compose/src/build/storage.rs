@@ -27,7 +27,7 @@ pub async fn remove(cx: &Context, request: &BuildPruneRequest) -> Result<(String
 /// Removes build cache.
 #[hoist_toolbox::boxed(local)]
 pub async fn prune(cx: &Context, args: BuilderPruneArgs) -> CommandResult {
-    builders::check(&args.builder)?;
+    builders::activate(cx, &args.builder)?;
     let bytes = |flag: &Option<String>| flag.as_deref().map(unit::parse_bytes).transpose();
     let mut request = BuildPruneRequest {
         all: args.all,
@@ -81,7 +81,7 @@ const CACHE_USAGE_LIST: ListLayout<'_> = ListLayout {
 /// Shows the disk usage of the build cache.
 #[hoist_toolbox::boxed(local)]
 pub async fn du(cx: &Context, args: BuildxDuArgs) -> CommandResult {
-    builders::check(&args.builder)?;
+    builders::activate(cx, &args.builder)?;
     let mut entries: Vec<CacheEntry> = cx.client.get("/hoist/v1/build/cache").read().await?;
     for filter in &args.filters {
         match filter.split_once('=') {

@@ -17,14 +17,6 @@ use tokio::{
 
 use super::args::ProjectArgs;
 
-/// Directories with plugins of Docker's command line, below the configuration directory and in the system.
-const PLUGIN_DIRECTORIES: [&str; 4] = [
-    "/usr/local/lib/docker/cli-plugins",
-    "/usr/local/libexec/docker/cli-plugins",
-    "/usr/lib/docker/cli-plugins",
-    "/usr/libexec/docker/cli-plugins",
-];
-
 /// The operation that a provider is requested to perform on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProviderCommand {
@@ -235,9 +227,7 @@ fn find(context: &Context, kind: &str) -> Option<PathBuf> {
     if kind.is_empty() || kind.contains('/') {
         return None;
     }
-    let own = context.config_dir.join("cli-plugins");
-    let plugins =
-        std::iter::once(own).chain(PLUGIN_DIRECTORIES.map(PathBuf::from)).map(|dir| dir.join(format!("docker-{kind}")));
+    let plugins = hoist_cli_base::plugins::candidates(&context.config_dir, kind).into_iter();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let programs = std::env::split_paths(&path).map(|dir| dir.join(kind)).collect::<Vec<_>>();
     plugins.chain(programs).find(|file| {

@@ -41,7 +41,7 @@ pub fn plan(source: &Path, follow: bool, to: &str, is_dir: bool, exists: bool) -
     let text = source.as_os_str().to_string_lossy();
     let meta =
         if follow || ends_as_directory(&text) { fs_err::metadata(source)? } else { fs_err::symlink_metadata(source)? };
-    let contents = text.ends_with("/.") || text == ".";
+    let contents = selects_contents(&text);
     let packed = |name| PackSource { source: source.to_owned(), name, follow, archive_ids: false };
     if exists && !is_dir && meta.is_dir() {
         return Err(Failure::new(format!("cannot copy the directory {text} to {to}, which is not a directory")));
@@ -88,7 +88,7 @@ pub fn pack(packed: PackSource) -> (tokio::io::DuplexStream, tokio::task::JoinHa
         let whole = if packed.follow { fs_err::canonicalize(&packed.source)? } else { packed.source.clone() };
         let top = match &packed.name {
             Some(name) => PathBuf::from(name),
-            None => PathBuf::from("."),
+            None => PathBuf::new(),
         };
         let left_out = append(&mut builder, &whole, &top, packed.archive_ids)?;
         let counted = builder.into_inner()?;
@@ -155,7 +155,10 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
             header.set_device_major(rustix::fs::major(meta.rdev()))?;
             header.set_device_minor(rustix::fs::minor(meta.rdev()))?;
         }
-        builder.append_data(&mut header, &name, io::empty())?;
+        // A directory that only receives contents keeps its own owner and mode.
+        if !name.as_os_str().is_empty() {
+            builder.append_data(&mut header, &name, io::empty())?;
+        }
         if kind.is_dir() {
             let mut entries = fs_err::read_dir(&path)?.collect::<io::Result<Vec<_>>>()?;
             entries.sort_by_key(|entry| std::cmp::Reverse(entry.file_name()));
@@ -208,8 +211,16 @@ impl Read for ChannelReader {
     }
 }
 
+/// What becomes of an archive's top-level entry in a directory that exists.
+#[derive(Debug, PartialEq, Eq)]
+pub enum TopEntry {
+    Kept,
+    OnlyContents,
+    Renamed(PathBuf),
+}
+
 /// Unpacks an archive with a single top-level entry. Returns the number of bytes.
-pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Result<u64, Failure> {
+pub fn unpack(reader: impl Read, to: &Path, top_entry: &TopEntry, owners: bool) -> Result<u64, Failure> {
     let text = to.as_os_str().to_string_lossy().into_owned();
     // Like cp, write through a link that the user has named.
     let to = &fs_err::canonicalize(to).unwrap_or_else(|_| to.to_owned());
@@ -226,7 +237,10 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
         let name = entry.path()?.into_owned();
         bytes += entry.size();
         if placed.is_none() {
-            let top: PathBuf = name.components().take(1).collect();
+            let top: PathBuf = match top_entry {
+                TopEntry::Renamed(name) => name.clone(),
+                TopEntry::Kept | TopEntry::OnlyContents => name.components().take(1).collect(),
+            };
             let directory = entry.header().entry_type().is_dir();
             if directory && exists && !is_dir {
                 return Err(Failure::new(format!("cannot copy a directory to {text}, which is not a directory")));
@@ -244,7 +258,7 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
                     .hint("use - as the destination to get a tar archive on standard output"));
             }
             // In an existing directory, the entry keeps its name; otherwise it gets the given name.
-            let (root, target) = if is_dir && (!contents || !directory) {
+            let (root, target) = if is_dir && (*top_entry != TopEntry::OnlyContents || !directory) {
                 (to.to_owned(), PathBuf::from(top.file_name().unwrap_or_default()))
             } else if is_dir || directory {
                 fs_err::create_dir_all(to)?;
@@ -360,6 +374,11 @@ fn create_directories(root: &Path, relative: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns whether a path means only the contents of a directory, as `DIR/.` and `./` do.
+pub fn selects_contents(path: &str) -> bool {
+    path.trim_end_matches('/').rsplit('/').next() == Some(".")
+}
+
 /// Returns whether a path refers to the contents of a directory, or must be a directory.
 pub fn ends_as_directory(path: &str) -> bool {
     path.ends_with('/') || path.ends_with("/.") || path == "." || Path::new(path).ends_with("..")
@@ -389,22 +408,22 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let tree = archive(&[("etc", None), ("etc/a", Some("1"))]);
-        unpack(&tree[..], dir.path(), false, false).unwrap();
+        unpack(&tree[..], dir.path(), &TopEntry::Kept, false).unwrap();
         assert_eq!(fs_err::read_to_string(at("etc/a")).unwrap(), "1");
-        unpack(&tree[..], &at("new"), false, false).unwrap();
+        unpack(&tree[..], &at("new"), &TopEntry::Kept, false).unwrap();
         assert_eq!(fs_err::read_to_string(at("new/a")).unwrap(), "1");
-        unpack(&tree[..], &at("new"), true, false).unwrap();
+        unpack(&tree[..], &at("new"), &TopEntry::OnlyContents, false).unwrap();
         assert!(!at("new/etc").exists());
         let file = archive(&[("passwd", Some("x"))]);
-        unpack(&file[..], &at("renamed"), false, false).unwrap();
+        unpack(&file[..], &at("renamed"), &TopEntry::Kept, false).unwrap();
         assert_eq!(fs_err::read_to_string(at("renamed")).unwrap(), "x");
         std::os::unix::fs::symlink("new/a", at("link")).unwrap();
-        unpack(&file[..], &at("link"), false, false).unwrap();
+        unpack(&file[..], &at("link"), &TopEntry::Kept, false).unwrap();
         assert!(at("link").is_symlink() && fs_err::read_to_string(at("new/a")).unwrap() == "x");
         let _socket = std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
-        assert!(unpack(&file[..], &at("socket"), false, false).is_err() && !at("socket").is_file());
-        assert!(unpack(&file[..], &at("nowhere/"), false, false).is_err());
-        assert!(unpack(&tree[..], &at("renamed"), false, false).is_err());
+        assert!(unpack(&file[..], &at("socket"), &TopEntry::Kept, false).is_err() && !at("socket").is_file());
+        assert!(unpack(&file[..], &at("nowhere/"), &TopEntry::Kept, false).is_err());
+        assert!(unpack(&tree[..], &at("renamed"), &TopEntry::Kept, false).is_err());
     }
 
     #[test]
@@ -413,14 +432,16 @@ mod tests {
         let inside = dir.path().join("in");
         fs_err::create_dir(&inside).unwrap();
         let escape = archive(&[("a", None), ("a/../../out", Some("x"))]);
-        assert!(unpack(&escape[..], &inside, false, false).is_err());
+        assert!(unpack(&escape[..], &inside, &TopEntry::Kept, false).is_err());
         std::os::unix::fs::symlink(dir.path(), inside.join("link")).unwrap();
         let through = archive(&[("link", None), ("link/out", Some("x"))]);
-        assert!(unpack(&through[..], &inside, false, false).is_err());
+        assert!(unpack(&through[..], &inside, &TopEntry::Kept, false).is_err());
         assert!(!dir.path().join("out").exists());
         let mode = || fs_err::metadata(dir.path()).unwrap().mode();
         let before = mode();
-        assert!(unpack(&archive(&[("./", None), ("./link/", None)])[..], &inside, true, false).is_err());
+        assert!(
+            unpack(&archive(&[("./", None), ("./link/", None)])[..], &inside, &TopEntry::OnlyContents, false).is_err()
+        );
         assert_eq!(mode(), before);
     }
 
@@ -430,7 +451,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let names = ["a", "d/", "d/a"].map(|name| format!("{top}{name}"));
             let tree = archive(&[(top, None), (&names[0], Some("1")), (&names[1], None), (&names[2], Some("2"))]);
-            unpack(&tree[..], dir.path(), true, false).unwrap();
+            unpack(&tree[..], dir.path(), &TopEntry::OnlyContents, false).unwrap();
             let read = |name| fs_err::read_to_string(dir.path().join(name)).unwrap();
             assert_eq!([read("a"), read("d/a")], ["1", "2"], "{top}");
         }
@@ -448,7 +469,7 @@ mod tests {
         let mut builder = tar::Builder::new(Vec::new());
         assert_eq!(append(&mut builder, &from, Path::new("top"), false).unwrap(), [from.join("socket")]);
         let packed = builder.into_inner().unwrap();
-        unpack(&packed[..], &dir.path().join("to"), false, false).unwrap();
+        unpack(&packed[..], &dir.path().join("to"), &TopEntry::Kept, false).unwrap();
         let to = |name: &str| fs_err::symlink_metadata(dir.path().join("to").join(name));
         assert!(to("pipe").unwrap().file_type().is_fifo() && to("z").unwrap().len() == 4 && to("socket").is_err());
         assert!(to(&vec!["d"; 1000].join("/")).unwrap().is_dir());

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use hoist_proto::unit;
 
 use crate::container::{
-    archive::{self, PackSource},
+    archive::{self, PackSource, TopEntry},
     export, hints, path,
 };
 
@@ -76,10 +76,13 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: CopyEnd
     if from.is_empty() {
         return Err(Failure::new("the path in the container is missing"));
     }
+    let mut top_entry = if archive::selects_contents(from) { TopEntry::OnlyContents } else { TopEntry::Kept };
     let mut from = from.to_owned();
     if args.follow_link {
         let (stat, _) = stat(cx, name, &from).await?;
         if let Some(stat) = stat.filter(is_link) {
+            // The copy has the link's name.
+            top_entry = TopEntry::Renamed(from.into());
             from = stat.link_target;
         }
     }
@@ -95,13 +98,11 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: CopyEnd
             return export::write(cx, response, None).await;
         }
     };
-    // A path that ends in `/.` selects only the contents of the directory.
-    let contents = matches!(from.trim_end_matches('/').rsplit('/').next(), Some("."));
     let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(8);
     let owners = args.archive;
     let unpacking = tokio::task::spawn_blocking({
         let to = to.clone();
-        move || archive::unpack(archive::ChannelReader::new(receiver), &to, contents, owners)
+        move || archive::unpack(archive::ChannelReader::new(receiver), &to, &top_entry, owners)
     });
     let mut body = response.into_body();
     while let Some(frame) = body.frame().await {
@@ -131,8 +132,8 @@ async fn into(cx: &Context, args: &CpArgs, from: CopyEndpoint, name: &str, to: &
         found = self::stat(cx, name, &to).await?.0;
     }
     let into_dir = found.as_ref().is_some_and(is_dir);
-    // An archive usually comes from another container or a backup, whose owners matter.
-    let keeps_owners = args.archive || !matches!(from, CopyEndpoint::Here(_));
+    // In a rootless daemon's containers the user is root, and this machine's ids mean other users, or none.
+    let keeps_owners = args.archive || from == CopyEndpoint::Stream || !is_rootless(cx).await;
     let put = |directory: &str| {
         cx.client
             .put(path(&container, "archive"))
@@ -153,7 +154,7 @@ async fn into(cx: &Context, args: &CpArgs, from: CopyEndpoint, name: &str, to: &
         }
     };
     let plan = archive::plan(&from, args.follow_link, &to, into_dir, found.is_some())?;
-    let (reader, packing) = archive::pack(PackSource { archive_ids: args.archive, ..plan.packed });
+    let (reader, packing) = archive::pack(PackSource { archive_ids: keeps_owners, ..plan.packed });
     let sent = put(&plan.directory).stream(reader_body(reader), "application/x-tar").done().await;
     let packed = packing.await.map_err(|_| Failure::new("packing the files failed unexpectedly"))?;
     // The reason why packing stopped is more helpful than the lost connection.
@@ -167,6 +168,10 @@ async fn into(cx: &Context, args: &CpArgs, from: CopyEndpoint, name: &str, to: &
     }
     say(cx, args, packed.bytes, &format!("{name}:{to}"));
     Ok(Exit::OK)
+}
+
+async fn is_rootless(cx: &Context) -> bool {
+    cx.client.info().await.is_ok_and(|info| info.security_options.iter().any(|option| option == "name=rootless"))
 }
 
 /// Returns the metadata of a path if it exists, and the container's name as the daemon knows it.

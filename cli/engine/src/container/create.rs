@@ -1,5 +1,7 @@
 //! `hoist create`, and the functions that it shares with `run`.
 
+pub(super) mod api_socket;
+
 use std::{
     io::Write,
     path::{Path, PathBuf},
@@ -17,6 +19,7 @@ use hoist_docker::dto::config::Config;
 use hoist_docker::dto::container::ContainerCreateResponse;
 use hoist_toolbox::ids::KEEP_GROUPS;
 
+use self::api_socket::Logins;
 use crate::{
     container::{hints, in_job},
     image::{self, pull},
@@ -30,7 +33,7 @@ pub async fn request(cx: &Context, flags: &CreateFlags) -> Result<Config, Failur
             "--as-me requires a daemon on this machine, but {host} may be on another one"
         )));
     }
-    let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
+    let mut config = spec::container(&api_socket::expand_flag(flags), &CallerEnvironment::from_process())?;
     if flags.process.as_me && spec::as_me::is_own_daemon(cx.client.host()) {
         config.host_config.get_or_insert_default().group_add =
             Some([flags.process.group_add.as_slice(), &[KEEP_GROUPS.to_owned()]].concat());
@@ -43,7 +46,21 @@ pub async fn request(cx: &Context, flags: &CreateFlags) -> Result<Config, Failur
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     let flags = &args.create;
-    let config = request(cx, flags).await?;
+    let mut config = request(cx, flags).await?;
+    let logins = Logins::prepare(cx, flags, &mut config)?;
+
+    let id = create(cx, flags, &config, logins).await?;
+    cx.printer.line(id)?;
+    Ok(Exit::OK)
+}
+
+/// Creates a container, after pulling its image if necessary. Returns its id.
+pub(super) async fn create(
+    cx: &Context,
+    flags: &CreateFlags,
+    config: &Config,
+    logins: Option<Logins>,
+) -> Result<String, Failure> {
     let mut cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let platform = flags.lifecycle.platform.as_deref();
     let mode = if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto };
@@ -56,7 +73,7 @@ pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
             .post("/containers/create")
             .query_opt("name", flags.lifecycle.name.as_deref())
             .query_opt("platform", platform)
-            .json(&config)?;
+            .json(config)?;
         request.answer::<ContainerCreateResponse>().await.map_err(Failure::from)
     };
     let mut created = create().await;
@@ -78,9 +95,11 @@ pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     for warning in &created.warnings {
         cx.printer.warn(warning);
     }
+    if let Some(logins) = logins {
+        logins.copy_into(cx, &created.id).await?;
+    }
     cid_file.write(&created.id)?;
-    cx.printer.line(created.id)?;
-    Ok(Exit::OK)
+    Ok(created.id)
 }
 
 /// The file for `--cidfile`. It is created first, so that an existing file prevents everything else, and removed if

@@ -15,8 +15,9 @@ use hoist_proto::spec::PullPolicy;
 use serde::Serialize;
 
 use crate::container::{
-    create::{self, CidFile},
-    hints,
+    attach,
+    create::{self, CidFile, api_socket::Logins},
+    hints, path,
 };
 
 /// Runs a new container.
@@ -34,6 +35,14 @@ pub async fn run(cx: &Context, args: RunArgs) -> CommandResult {
     } else {
         terminal::check(config.tty, config.attach_stdin)?;
     }
+    if let Some(logins) = Logins::prepare(cx, flags, &mut config)? {
+        let in_steps = async {
+            let id = create::create(cx, flags, &config, Some(logins)).await?;
+            run_created(cx, &id, &args, detach_keys).await
+        };
+        return in_steps.await.map_err(|failure| failure.code(Failure::USAGE));
+    }
+
     let cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let (tty, stdin) = (config.tty, config.attach_stdin);
     let size = if tty && !args.detach { terminal::size() } else { None };
@@ -63,6 +72,39 @@ pub async fn run(cx: &Context, args: RunArgs) -> CommandResult {
         cid_file,
     };
     run_body(cx, &body, &image, running).await
+}
+
+/// Runs a container that had to be created first, to copy files into it.
+async fn run_created(cx: &Context, id: &str, args: &RunArgs, detach_keys: DetachKeys) -> CommandResult {
+    let start = cx.client.post(path(id, "start"));
+    if args.detach {
+        start.done().await?;
+        cx.printer.line(id)?;
+        return Ok(Exit::OK);
+    }
+
+    let target = attach::target(cx, id).await?;
+    let stdin = target.config.attach_stdin;
+    let request = cx
+        .client
+        .post(path(id, "attach"))
+        .flag("stream", true)
+        .flag("stdin", stdin)
+        .flag("stdout", target.config.attach_stdout)
+        .flag("stderr", target.config.attach_stderr)
+        .query_opt("detachKeys", args.detach_keys.as_ref());
+    let (stream, content_type) = request.upgrade("tcp").await?;
+    let session = attach::session(&target, content_type.as_deref(), stdin, args.sig_proxy, detach_keys);
+
+    let condition = if target.host_config.auto_remove { "removed" } else { "next-exit" };
+    let exit = attach::PendingExit::register(cx, id, condition).await?;
+    start.done().await?;
+    attach::resize(cx, &target).await;
+
+    match session.run(cx, stream, &mut ()).await? {
+        SessionEnd::Detached => Ok(Exit::OK),
+        _ => exit.wait().await,
+    }
 }
 
 /// The settings of a run, and its connection to this terminal.

@@ -84,7 +84,7 @@ async fn send_file(cx: &Context, path: &Path) -> Result<String, Failure> {
     };
     let request = sif_settings(&root).iter().fold(key.upload(), |request, change| request.query("changes", change));
     // The files belong to the user, as they do under Apptainer.
-    let (tree, packing) = pack(PackSource { source: root, name: None, follow: false, archive_ids: true });
+    let (tree, packing) = pack(PackSource { source: root, name: Some(".".into()), follow: false, archive_ids: true });
     let upload = request.flag("rootfs", true).stream(reader_body(tree), TAR_TYPE).read::<String>();
     // If packing fails, the upload is dropped before its end, so that an incomplete tree is not stored.
     let packed = async { packing.await.map_err(std::io::Error::other)? };

@@ -26,7 +26,7 @@ use crate::build::builders;
 /// `hoist bake`
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: BakeArgs) -> CommandResult {
-    builders::check(&args.builder)?;
+    builders::activate(cx, &args.builder)?;
     let check = match args.call.as_str() {
         "build" => args.check,
         "check" | "lint" => true,

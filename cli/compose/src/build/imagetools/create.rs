@@ -24,7 +24,7 @@ pub struct ManifestPushPlan {
 /// Combines images under new names.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> CommandResult {
-    builders::check(&args.builder)?;
+    builders::activate(cx, &args.builder)?;
     let tags = args.tags.iter().map(|tag| name(tag)).collect::<Result<Vec<_>, _>>()?;
     if tags.is_empty() && (!args.dry_run || args.append) {
         return Err(Failure::usage("name the new image with -t NAME"));

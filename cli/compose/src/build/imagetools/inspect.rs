@@ -17,7 +17,7 @@ use crate::build::builders;
 /// Shows an image or index in a registry.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> CommandResult {
-    builders::check(&args.builder)?;
+    builders::activate(cx, &args.builder)?;
     let name = name(&args.name)?;
     let registries = RegistryAccess::for_images(cx, [&name].into_iter(), args.insecure)?;
     let found = registries.manifest(&name).await?;
