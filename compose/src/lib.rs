@@ -19,6 +19,7 @@ pub use load::dotenv;
 pub use load::template::{self, VariableReference};
 pub use load::words;
 pub use load::{
-    ConfigFile, DiskFiles, FileAccess, LoadOptions, LoadedModel, LoadedProject, NoFiles, RenamedProject,
-    ServiceErrorPolicy, context_of, load, load_model, load_str, load_with, renamed_project,
+    ConfigFile, DiskFiles, FileAccess, LoadOptions, LoadedModel, LoadedProject, NoFiles, ProjectIdentity,
+    RenamedProject, ServiceErrorPolicy, context_of, identify, load, load_model, load_model_with, load_str, load_with,
+    renamed_project,
 };

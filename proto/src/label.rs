@@ -16,6 +16,8 @@ pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
 pub const COMPOSE_VERSION: &str = "com.docker.compose.version";
 /// The id of the image of a project's container.
 pub const IMAGE: &str = "com.docker.compose.image";
+/// The files of `--env-file`, separated by commas.
+pub const ENV_FILES: &str = "com.docker.compose.project.environment_file";
 /// The stack.
 pub const STACK: &str = "com.docker.stack.namespace";
 /// The image of a stack's service, without the digest that it was resolved to.
@@ -33,3 +35,9 @@ pub const PRE_START_OF: &str = "hoist.pre_start.of";
 pub const JOB: &str = "hoist.job.id";
 /// The name of the interactive session whose files a container has.
 pub const SESSION: &str = "hoist.session";
+/// The digest of the definition from which a task's container was created.
+pub const SPEC_HASH: &str = "hoist.spec-hash";
+/// The directory of a container's project.
+pub const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
+/// The compose files of a container's project, separated by commas.
+pub const CONFIG_FILES: &str = "com.docker.compose.project.config_files";

@@ -2,7 +2,12 @@
 
 mod as_docker;
 mod changes;
+mod files;
 mod images;
+mod life_cycle;
+mod other_tools;
+mod scripts;
+mod secrets;
 mod selection;
 
 use std::{

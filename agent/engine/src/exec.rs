@@ -53,6 +53,7 @@ impl EngineInner {
         if std::mem::replace(&mut exec.live().started, true) {
             return Err(EngineError::Conflict(format!("exec {id} has already been started")));
         }
+        self.update_files(&handle.record()).await;
         let started = RunningExec::start_with(self, &handle, &exec.spec, size, exec.spec.is_contained).await;
         let run = match started {
             Ok(run) => run,
@@ -194,7 +195,7 @@ impl RunningExec {
                 )));
             }
             Some(run_as) => resolve_job_user(&engine.container_dir(&record.id), &root, run_as)?,
-            None => resolve_container_user(&root, &record.spec, user_text)?,
+            None => resolve_container_user(&root, &record.spec, user_text, engine.passwd_copy(&record))?,
         };
         let privileged = spec.privileged || record.spec.security.privileged;
         let security = Security { privileged, ..record.spec.security.clone() };

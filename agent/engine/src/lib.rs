@@ -23,6 +23,7 @@ mod engine;
 mod error;
 mod events;
 mod exec;
+mod file_mounts;
 mod files;
 mod inner;
 mod io;

@@ -122,7 +122,7 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
             kind: container_config::kind_name(mount.kind).to_owned(),
             name: mount.name.clone().unwrap_or_default(),
             source: mount.source.clone(),
-            destination: mount.target.clone(),
+            destination: std::path::Path::new(&mount.target).components().as_path().display().to_string(),
             driver: mount.driver.clone().unwrap_or_default(),
             mode: match verbatim.as_ref().and_then(|verbatim| verbatim.bind_options(&mount.target)) {
                 Some(options) => options.to_owned(),

@@ -123,6 +123,7 @@ fn file(
         mode: Some(target.mode),
         secret,
         content: FileContent::Stored(id),
+        sharing: None,
     })
 }
 

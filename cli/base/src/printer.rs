@@ -23,6 +23,8 @@ pub struct Printer {
     json: bool,
     shows_warnings: bool,
     is_docker: bool,
+    /// Whether the log of a build goes to standard output.
+    build_log_is_data: bool,
 }
 
 impl Printer {
@@ -44,6 +46,7 @@ impl Printer {
             json: false,
             shows_warnings: true,
             is_docker: false,
+            build_log_is_data: false,
         }
     }
 
@@ -65,6 +68,20 @@ impl Printer {
     /// Returns whether the caller expects standard output to be Docker's, where Hoist's own differs.
     pub fn is_docker(&self) -> bool {
         self.is_docker
+    }
+
+    /// Returns a printer that writes the log of a build to standard output.
+    pub fn with_build_log_as_data(self) -> Self {
+        Self { build_log_is_data: true, live: self.live && self.out_is_terminal, ..self }
+    }
+
+    /// Prints a line of a build's log. Errors are ignored, so that a reader that leaves does not cancel the build.
+    pub fn build_log(&self, text: impl AsRef<str>) {
+        if self.build_log_is_data {
+            let _ = self.line(text);
+        } else {
+            self.say(text);
+        }
     }
 
     /// Returns a printer that leaves out warnings.

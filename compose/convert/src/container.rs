@@ -44,7 +44,7 @@ pub(super) fn container(
         read_only: service.read_only,
         mounts: mounts::mounts(project, service, problems),
         volumes_from: mounts::volumes_from(project, service),
-        files: mounts::files(project, service, problems),
+        files: mounts::files(project, service, inputs, problems),
         network_mode: network::mode(project, service, problems),
         networks: network::attachments(project, service, problems),
         ports: network::ports(service, problems),

@@ -7,6 +7,8 @@
 
 mod container;
 mod deploy;
+mod host_files;
+mod legacy;
 mod local_files;
 mod mounts;
 mod network;
@@ -21,18 +23,20 @@ mod unsupported;
 use std::collections::BTreeMap;
 
 use hoist_compose::model::hoist_keys::KeyError;
-use hoist_compose::model::{Project, Service, hoist_keys};
+use hoist_compose::model::{DockerHash, Project, Service, hoist_keys};
 use hoist_proto::{
-    label::{COMPOSE_VERSION, CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE, STACK, STACK_IMAGE},
+    label::{
+        COMPOSE_VERSION, CONFIG_FILES, CONFIG_HASH, DEPENDS_ON, ENV_FILES, ONE_OFF, PROJECT, SERVICE, STACK,
+        STACK_IMAGE, WORKING_DIR,
+    },
     spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
 };
-use hoist_toolbox::json::digest;
 use serde_json::Value;
 
-pub use local_files::{
-    keep_files_executable, local_file_sources, own_paths, project_inputs, read_files, read_secret_file,
-};
-pub use one_off::{OneOffContainer, one_off};
+pub use host_files::{HostFile, host_files, local_file_sources};
+pub use legacy::{has_legacy_defaults, has_legacy_version};
+pub use local_files::{keep_files_executable, own_paths, project_inputs, read_files, read_secret_file};
+pub use one_off::{OneOffContainer, one_off, one_off_with};
 
 /// The records that a project describes, not yet compared with the existing ones.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -105,6 +109,12 @@ pub struct ConversionInputs {
     pub files: BTreeMap<String, Result<Vec<u8>, String>>,
     /// The images that services would build and that already exist.
     pub built: Vec<String>,
+    /// The files of secrets and configs that containers can mount from their own machine, by path.
+    pub host_files: BTreeMap<String, HostFile>,
+    /// The result of [`has_legacy_defaults`] for the existing project.
+    pub legacy_defaults: bool,
+    /// The files of `--env-file`.
+    pub env_files: Vec<String>,
 }
 
 /// Collects all errors.
@@ -180,9 +190,12 @@ fn one_service(
     let working_dir = project.working_dir.display().to_string();
     labels.insert(PROJECT.into(), project.name.clone());
     labels.insert(SERVICE.into(), service.name.clone());
-    labels.insert(CONFIG_HASH.into(), config_hash.clone());
-    labels.insert("com.docker.compose.project.working_dir".into(), working_dir.clone());
-    labels.insert("com.docker.compose.project.config_files".into(), config_files.join(","));
+    labels.insert(CONFIG_HASH.into(), project.docker_hash(service));
+    labels.insert(WORKING_DIR.into(), working_dir.clone());
+    labels.insert(CONFIG_FILES.into(), config_files.join(","));
+    if !inputs.env_files.is_empty() {
+        labels.insert(ENV_FILES.into(), inputs.env_files.join(","));
+    }
     labels.insert(ONE_OFF.into(), "False".into());
     labels.insert(COMPOSE_VERSION.into(), env!("CARGO_PKG_VERSION").into());
     labels.insert(DEPENDS_ON.into(), depends_on_label(service));
@@ -206,6 +219,7 @@ fn one_service(
             config_hash,
             working_dir,
             config_files,
+            legacy_defaults: inputs.legacy_defaults,
             ..ComposeOrigin::default()
         }),
         mode,
@@ -305,13 +319,13 @@ fn resource_labels(
     kind: &str,
     key: &str,
     own: impl Iterator<Item = (String, String)>,
-    definition: &impl serde::Serialize,
+    definition: &impl DockerHash,
 ) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<String, String> = own.collect();
     labels.insert(PROJECT.into(), project.to_owned());
     labels.insert(format!("com.docker.compose.{kind}"), key.to_owned());
     labels.insert(COMPOSE_VERSION.into(), env!("CARGO_PKG_VERSION").into());
-    labels.insert(CONFIG_HASH.into(), digest(definition));
+    labels.insert(CONFIG_HASH.into(), definition.docker_hash());
     labels
 }
 

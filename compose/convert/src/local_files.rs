@@ -5,10 +5,13 @@ use std::{collections::BTreeMap, io, os::unix::fs::MetadataExt, path::Path};
 use hoist_compose::model::{FileMode, MountKind, Project};
 use hoist_proto::spec::{ClientFile, ProjectInputs};
 
-use crate::{ConversionInputs, needed_files};
+use crate::needed_files;
 
 /// Maximum size of a secret or config, in bytes.
 const MAX_SECRET_BYTES: u64 = 1 << 20;
+
+/// The default mode of a secret or config whose file is executable.
+pub(crate) const EXECUTABLE_MODE: FileMode = FileMode(0o555);
 
 /// Makes the secrets and configs that set no mode executable if their files are.
 pub fn keep_files_executable(project: &mut Project) {
@@ -29,7 +32,7 @@ pub(crate) fn locate(project: &Project, path: &str) -> String {
 }
 
 fn executable_mode(path: &str) -> Option<FileMode> {
-    (Path::new(path).metadata().ok()?.mode() & 0o111 != 0).then_some(FileMode(0o555))
+    (Path::new(path).metadata().ok()?.mode() & 0o111 != 0).then_some(EXECUTABLE_MODE)
 }
 
 /// Reads the files whose bytes a project needs, for `UpRequest::files`.
@@ -66,27 +69,6 @@ pub fn project_inputs(project: &Project) -> ProjectInputs {
     }
 }
 
-/// Returns the paths of the secrets and configs whose files are on this machine, by reference. The client may be on
-/// another one, so a file only counts if it has the content that the client sent.
-#[hoist_toolbox::boxed]
-pub async fn local_file_sources(project: &Project, inputs: &ConversionInputs) -> BTreeMap<String, String> {
-    let mut named = Vec::new();
-    named.extend(project.secrets.iter().map(|(key, secret)| (format!("secret:{key}"), secret.file.clone())));
-    named.extend(project.configs.iter().map(|(key, config)| (format!("config:{key}"), config.file.clone())));
-    let mut sources = BTreeMap::new();
-    for (reference, path) in named {
-        let Some(path) = path else { continue };
-        // Reading a pipe would block.
-        if let Some(Ok(sent)) = inputs.files.get(&path)
-            && fs_err::tokio::metadata(&path).await.is_ok_and(|metadata| metadata.is_file())
-            && read_secret_file(&path).await.is_ok_and(|here| here == *sent)
-        {
-            sources.insert(reference, path);
-        }
-    }
-    sources
-}
-
 /// Reads the file of a secret or config.
 ///
 /// # Errors
@@ -95,11 +77,13 @@ pub async fn local_file_sources(project: &Project, inputs: &ConversionInputs) ->
 pub async fn read_secret_file(path: &str) -> io::Result<Vec<u8>> {
     let metadata = fs_err::tokio::metadata(path).await?;
     if metadata.is_dir() {
-        return Err(io::Error::other(format!("{path} is a directory, but secrets and configs must be files")));
+        return Err(io::Error::other(format!(
+            "{path} is a directory, but secrets and configs must be files in a cluster or with a remote daemon"
+        )));
     }
     if metadata.len() > MAX_SECRET_BYTES {
         return Err(io::Error::other(format!(
-            "{path} has {} bytes, but secrets and configs can have at most {MAX_SECRET_BYTES}",
+            "{path} has {} bytes, but secrets and configs can have at most {MAX_SECRET_BYTES} in a cluster or with a remote daemon",
             metadata.len()
         )));
     }

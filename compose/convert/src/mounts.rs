@@ -10,7 +10,7 @@ use super::{
     ConversionErrors, ConversionInputs, DesiredFile, DesiredProject, DesiredResource, resource_labels,
     resources::bytes, routes::SECRET_PREFIX, security::first_container,
 };
-use crate::pairs::pairs;
+use crate::{host_files, pairs::pairs};
 
 /// Returns the named volumes that a service mounts.
 pub(super) fn keys(service: &Service) -> Vec<String> {
@@ -38,14 +38,11 @@ pub(super) fn volume(
     if !is_directory && own.keys().any(|label| hoist_keys::is_volume_setting(label)) {
         problems.of_project(format!("volume {key:?}: it cannot be moved or backed up by a setting, because it has driver_opts or a template in its name; x-hoist-backup on its service covers templates and bound directories"));
     }
-    let mut definition = volume.clone();
-    definition.labels.retain(|label, _| !hoist_keys::is_volume_setting(label));
-    definition.extensions.0.retain(|key, _| !hoist_keys::is_volume_setting(key));
     let spec = VolumeSpec {
         name: volume.name.clone(),
         driver: volume.driver.clone().unwrap_or_default(),
         driver_options: pairs(&volume.driver_opts),
-        labels: resource_labels(&project.name, "volume", key, own.into_iter(), &definition),
+        labels: resource_labels(&project.name, "volume", key, own.into_iter(), volume),
     };
     DesiredResource { key: key.to_owned(), spec, external: volume.external }
 }
@@ -146,7 +143,12 @@ pub(super) fn volumes_from(project: &Project, service: &Service) -> Vec<String> 
 }
 
 /// Returns the secrets and configs of a service. Their contents are only references until the records are known.
-pub(super) fn files(project: &Project, service: &Service, problems: &mut ConversionErrors) -> Vec<FileMount> {
+pub(super) fn files(
+    project: &Project,
+    service: &Service,
+    inputs: &ConversionInputs,
+    problems: &mut ConversionErrors,
+) -> Vec<FileMount> {
     let mut files = Vec::new();
     for (secret, mounts) in [(true, &service.secrets), (false, &service.configs)] {
         let kind = if secret { "secret" } else { "config" };
@@ -170,7 +172,7 @@ pub(super) fn files(project: &Project, service: &Service, problems: &mut Convers
                 }
             };
             let (uid, gid) = (number("uid", &mount.uid), number("gid", &mount.gid));
-            files.push(FileMount {
+            let mut file = FileMount {
                 source: mount.source.clone(),
                 target: target(mount, secret),
                 uid,
@@ -178,7 +180,10 @@ pub(super) fn files(project: &Project, service: &Service, problems: &mut Convers
                 mode: mount.mode.map(|mode| mode.0),
                 secret,
                 content: FileContent::Stored(format!("{kind}:{}", mount.source)),
-            });
+                sharing: None,
+            };
+            host_files::share(&mut file, mount, project, inputs);
+            files.push(file);
         }
     }
     files
@@ -204,6 +209,7 @@ pub(super) fn stored_files(
         .services
         .iter()
         .flat_map(|service| &service.spec.task.container.files)
+        .filter(|file| matches!(file.content, FileContent::Stored(_)))
         .map(|file| (file.secret, file.source.clone()))
         .collect();
     let of_routes = desired.services.iter().flat_map(|service| service.spec.route_secrets());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hoist_compose::model::{DependencySelection, Project};
+use hoist_compose::model::{DependencySelection, Project, hoist_keys};
 use hoist_proto::{
     label,
     spec::{ContainerSpec, FileContent, NetworkSpec, RestartPolicy, VolumeSpec},
@@ -34,16 +34,35 @@ pub fn one_off(
     slug: &str,
     read: impl Fn(&str) -> Result<Vec<u8>, String>,
 ) -> Result<OneOffContainer, Vec<String>> {
+    one_off_with(project, service, slug, ConversionInputs::default(), read)
+}
+
+/// Like [`one_off`], with what is known about the daemon. The files in `inputs.host_files` are mounted instead of read.
+///
+/// # Errors
+/// Returns all errors found in the service.
+pub fn one_off_with(
+    project: &Project,
+    service: &str,
+    slug: &str,
+    inputs: ConversionInputs,
+    read: impl Fn(&str) -> Result<Vec<u8>, String>,
+) -> Result<OneOffContainer, Vec<String>> {
     let names = [service.to_owned()];
-    let project =
+    let mut project =
         project.clone().with_services(&names, DependencySelection::Alone).map_err(|error| vec![error.to_string()])?;
+    // The container gets no route, and so needs none of its secrets.
+    for service in project.services.values_mut() {
+        service.extensions.0.retain(|key, _| key != hoist_keys::ROUTE && key != hoist_keys::SCALE);
+    }
     let files = needed_files(&project)
         .into_iter()
+        .filter(|path| !inputs.host_files.contains_key(path))
         .map(|path| (path.clone(), read(&crate::local_files::locate(&project, &path))))
         .collect::<BTreeMap<_, _>>();
     // Assume that all built images exist; the engine reports those that do not.
     let built = project.services.values().map(|service| project.image_of(service)).collect();
-    let desired = convert(&project, &names, &ConversionInputs { files, built })?;
+    let desired = convert(&project, &names, &ConversionInputs { files, built, ..inputs })?;
     let bytes: BTreeMap<&str, (&[u8], bool)> =
         desired.files.iter().map(|file| (file.reference.as_str(), (file.data.as_slice(), file.external))).collect();
     let Some(found) = desired.services.iter().find(|one| one.key == service) else {

@@ -15,16 +15,18 @@ use crate::diagnostic::LoadError;
 use crate::model::{Project, UsedVariables};
 
 /// The names of compose files, the preferred one first.
-const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 /// The names of override files, which are merged over the file that was found.
 const OVERRIDE_FILE_NAMES: [&str; 4] =
-    ["compose.override.yaml", "compose.override.yml", "docker-compose.override.yaml", "docker-compose.override.yml"];
+    ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
 /// The files and settings that are known before any compose file is read.
 pub(super) struct DiscoveredProject {
     pub files: Vec<ConfigFile>,
     /// The project's directory, absolute.
     pub working_dir: PathBuf,
+    /// The directory that gives the project its default name.
+    pub name_dir: PathBuf,
     /// The process's environment and that of the `.env` files.
     pub environment: IndexMap<String, String>,
     pub profiles: Vec<String>,
@@ -46,6 +48,18 @@ fn find(start: &Path, files: &dyn FileAccess) -> Vec<PathBuf> {
     Vec::new()
 }
 
+/// Chooses between a file that was found and the one beside it with the extension `.yaml`.
+fn choose_extension(path: PathBuf, options: &LoadOptions, files: &dyn FileAccess, report: &mut LoadReport) -> PathBuf {
+    let yaml = path.with_extension("yaml");
+    if yaml == path || !files.is_file(&yaml) {
+        return path;
+    }
+
+    let (chosen, ignored) = if options.prefers_yaml { (yaml, path) } else { (path, yaml) };
+    report.warn(None, format!("using {} and ignoring {}; remove one of them", chosen.display(), ignored.display()));
+    chosen
+}
+
 pub(super) fn discover(
     options: &LoadOptions,
     files: &dyn FileAccess,
@@ -53,24 +67,24 @@ pub(super) fn discover(
 ) -> Result<DiscoveredProject, LoadError> {
     let absolute = |path: &Path| clean(&options.current_directory.join(path));
     let project_directory = options.project_directory.as_deref().map(absolute);
+    let first_file = options.files.first().and_then(ConfigFile::path);
+    // Each commit of a repository has its own directory, so the name and the variables come from the current one.
+    let is_fetched = first_file.is_some_and(|path| is_remote(&path.to_string_lossy()));
     // Variables may name the compose files, so the `.env` file of this directory is read first.
-    let first = project_directory.clone().unwrap_or_else(|| match options.files.first().and_then(ConfigFile::path) {
+    let first = project_directory.clone().unwrap_or_else(|| match first_file.filter(|_| !is_fetched) {
         Some(path) => parent(&absolute(path)),
         None => options.current_directory.clone(),
     });
     let mut environment = surroundings(options, &first, files, report);
-    for path in options.files.iter().filter_map(ConfigFile::path).filter(|path| is_remote(&path.to_string_lossy())) {
-        report.plain_error(remote(&path.to_string_lossy()));
+    let mut found = Vec::new();
+    for file in &options.files {
+        match file.path().map(|path| locate(path, &options.current_directory, files)) {
+            Some(Ok(path)) => found.push(ConfigFile::Path(path)),
+            Some(Err(message)) => report.plain_error(message),
+            None => found.push(file.clone()),
+        }
     }
     report.checkpoint()?;
-    let mut found: Vec<ConfigFile> = options
-        .files
-        .iter()
-        .map(|file| match file {
-            ConfigFile::Path(path) => ConfigFile::Path(absolute(path)),
-            text => text.clone(),
-        })
-        .collect();
     if found.is_empty()
         && let Some(named) = environment.get("COMPOSE_FILE").filter(|named| !named.is_empty())
     {
@@ -82,7 +96,8 @@ pub(super) fn discover(
             .collect();
     }
     if found.is_empty() {
-        found = find(&first, files).into_iter().map(ConfigFile::Path).collect();
+        let paths = find(&first, files).into_iter().map(|path| choose_extension(path, options, files, report));
+        found = paths.map(ConfigFile::Path).collect();
     }
     if found.is_empty() {
         report.plain_error(format!(
@@ -96,9 +111,10 @@ pub(super) fn discover(
         Some(path) => parent(path),
         None => options.current_directory.clone(),
     });
-    if working_dir != first && options.project_env_only {
+    let name_dir = if is_fetched { first.clone() } else { working_dir.clone() };
+    if name_dir != first && options.project_env_only {
         environment = surroundings(options, &working_dir, files, report);
-    } else if working_dir != first {
+    } else if name_dir != first {
         // The project's own `.env` file only adds to the first one.
         let options = LoadOptions { env: environment.into_iter().collect(), ..options.clone() };
         environment = surroundings(&options, &working_dir, files, report);
@@ -109,17 +125,26 @@ pub(super) fn discover(
         let named = environment.get("COMPOSE_PROFILES").map_or("", |p| p.as_str());
         profiles = named.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect();
     }
-    Ok(DiscoveredProject { files: found, working_dir, environment, profiles })
+    Ok(DiscoveredProject { files: found, working_dir, name_dir, environment, profiles })
 }
 
 /// Returns whether the text refers to a file that is not on this machine: in a Git repository or an OCI artifact.
-pub(super) fn is_remote(text: &str) -> bool {
+fn is_remote(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@")
 }
 
-/// Returns the error message for a remote compose file.
-pub(super) fn remote(text: &str) -> String {
-    format!("remote compose files are not supported yet: {text}; download it and use the local file")
+/// Returns the absolute path of a compose file that is named in `directory`, or an error message. A remote file is
+/// downloaded first.
+pub(super) fn locate(path: &Path, directory: &Path, files: &dyn FileAccess) -> Result<PathBuf, String> {
+    let address = path.to_string_lossy();
+    if !is_remote(&address) {
+        return Ok(clean(&directory.join(path)));
+    }
+
+    let fetched = files.fetch(&address).map_err(|error| error.to_string())?;
+    fetched.ok_or_else(|| {
+        format!("this remote address is not supported here: {address}; download it and use the local file")
+    })
 }
 
 fn parent(path: &Path) -> PathBuf {

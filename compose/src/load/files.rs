@@ -1,5 +1,5 @@
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The loader's access to files. It is a trait, so that untrusted text can be loaded without access to any file.
 pub trait FileAccess {
@@ -11,6 +11,14 @@ pub trait FileAccess {
 
     /// Returns whether there is a file (not a directory) at the path.
     fn is_file(&self, path: &Path) -> bool;
+
+    /// Downloads the compose file at a remote address, and returns its path; `None` if such addresses are not supported.
+    ///
+    /// # Errors
+    /// Returns the reason why the download has failed.
+    fn fetch(&self, _address: &str) -> io::Result<Option<PathBuf>> {
+        Ok(None)
+    }
 }
 
 /// The real file system.

@@ -94,8 +94,16 @@ pub fn load_with(options: &LoadOptions, files: &dyn FileAccess) -> Result<Loaded
 /// # Errors
 /// Returns all errors in the files, each with its location.
 pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
+    load_model_with(options, &DiskFiles)
+}
+
+/// Like [`load_model`], with files that `files` provides.
+///
+/// # Errors
+/// Returns all errors in the files, each with its location.
+pub fn load_model_with(options: &LoadOptions, files: &dyn FileAccess) -> Result<LoadedModel, LoadError> {
     let mut report = LoadReport::new(options.current_directory.clone());
-    let mut merged = merged(options, &DiskFiles, &mut report)?;
+    let mut merged = merged(options, files, &mut report)?;
     if options.interpolate {
         schema::check(&merged.tree, schema::SchemaCheckMode::Whole, &mut report);
         formats::read(&mut merged.tree, &mut report);
@@ -111,7 +119,7 @@ pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
 }
 
 /// Returns the context that the files name in `x-hoist-context`. Errors are left to the load that follows.
-pub fn context_of(options: &LoadOptions) -> Option<String> {
+pub fn context_of(options: &LoadOptions, files: &dyn FileAccess) -> Option<String> {
     let mut report = LoadReport::new(options.current_directory.clone());
     let found = discover::discover(options, &DiskFiles, &mut report).ok()?;
     // Most projects have no such key, and are not parsed twice. A pipe can only be read once.
@@ -120,8 +128,27 @@ pub fn context_of(options: &LoadOptions) -> Option<String> {
     if !paths.clone().all(std::path::Path::is_file) || !paths.any(mentions) {
         return None;
     }
-    let merged = merged(options, &DiskFiles, &mut report).ok()?;
+    let merged = merged(options, files, &mut report).ok()?;
     merged.tree.get(CONTEXT)?.text().filter(|name| !name.is_empty())
+}
+
+/// What identifies a project, before its services are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProjectIdentity {
+    pub name: String,
+    pub working_dir: PathBuf,
+    pub compose_files: Vec<PathBuf>,
+}
+
+/// Finds a project's files and its name. Errors are left to the load that follows.
+pub fn identify(options: &LoadOptions, files: &dyn FileAccess) -> Option<ProjectIdentity> {
+    let mut report = LoadReport::new(options.current_directory.clone());
+    let found = discover::discover(options, files, &mut report).ok()?;
+
+    let documents = LayerLoader::new(options, files, &mut report).parse_all(&found.files);
+    let name = name::project_name(options, &found, &documents, &mut report)?;
+    let compose_files = found.files.iter().filter_map(ConfigFile::path).map(PathBuf::from).collect();
+    Some(ProjectIdentity { name, working_dir: found.working_dir, compose_files })
 }
 
 /// The two names of a project that `.env` of the current directory renames.

@@ -45,12 +45,12 @@ pub(super) fn project_name(
             }
         }
     }
-    let directory = found.working_dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let directory = found.name_dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let name = normalize(&directory);
     if name.is_empty() {
         report.plain_error(format!(
             "cannot derive a project name from the directory {}; set one with -p or with \"name:\" in the file",
-            found.working_dir.display()
+            found.name_dir.display()
         ));
         return None;
     }

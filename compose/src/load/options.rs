@@ -64,6 +64,8 @@ pub struct LoadOptions {
     pub env_files: Vec<PathBuf>,
     /// Whether `.env` of the current directory only serves to find the files, if these are in another directory.
     pub project_env_only: bool,
+    /// Whether a `.yaml` file always counts before the `.yml` file beside it, as before release 0.8.
+    pub prefers_yaml: bool,
     /// Whether variables are replaced (`--no-interpolate`).
     pub interpolate: bool,
     /// Whether paths are made absolute (`--no-path-resolution`).
@@ -90,6 +92,7 @@ impl LoadOptions {
             env: BTreeMap::new(),
             env_files: Vec::new(),
             project_env_only: false,
+            prefers_yaml: false,
             interpolate: true,
             resolve_paths: true,
             normalize: true,

@@ -333,6 +333,18 @@ pub struct FileMount {
     /// Whether the file is a secret, which is only ever stored on a tmpfs.
     pub secret: bool,
     pub content: FileContent,
+    /// What the container shares with the host's file. Without it, the container has a copy from its start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sharing: Option<FileSharing>,
+}
+
+/// What a secret or config has in common with the file on the host that it comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FileSharing {
+    Content,
+    /// The mount's own mode and owner only count if the file is gone.
+    ContentAndPermissions,
 }
 
 impl FileMount {

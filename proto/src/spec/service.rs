@@ -92,6 +92,17 @@ impl ServiceSpec {
         self
     }
 
+    /// Returns whether a slot is one of the first `count` that are not vacant.
+    pub fn has_slot(&self, slot: u32, count: u32) -> bool {
+        let vacant = self.compose.as_ref().map_or(&[][..], |origin| &origin.vacant_slots);
+        vacant.binary_search(&slot).is_err_and(|skipped| slot as usize <= count as usize + skipped)
+    }
+
+    /// Returns the first `count` slots that are not vacant.
+    pub fn slots(&self, count: u32) -> impl Iterator<Item = u32> {
+        (1..=u32::MAX).filter(move |slot| self.has_slot(*slot, count)).take(count as usize)
+    }
+
     /// Gives a sleeping service its replicas back.
     pub fn wake(&mut self) {
         if self.is_asleep() {
@@ -135,6 +146,12 @@ pub struct ComposeOrigin {
     /// False for a service from before files could be sent, which keeps its bind mounts until it is recreated anyway.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_sent_files: bool,
+    /// The numbers that the replicas skip, in ascending order: their containers were removed while later ones stayed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub vacant_slots: Vec<u32>,
+    /// Whether the project was created before release 0.8, and keeps the defaults that it may rely on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub legacy_defaults: bool,
 }
 
 /// Everything besides the compose files that determined a project, without the values of variables.
@@ -206,8 +223,8 @@ pub struct ServiceDependency {
     pub required: bool,
     /// Whether the dependent service restarts when the dependency is updated or restarted.
     pub restart: bool,
-    /// Whether the dependency is a preparation step of the dependent service, which waits for it even when started
-    /// without its dependencies.
+    /// Whether the dependent service waits for it even with `--no-deps`: it is a step that prepares the service, or the
+    /// same command starts it.
     #[serde(default)]
     pub own: bool,
 }
@@ -231,6 +248,9 @@ pub struct ServiceRestart {
     pub max_attempts: Option<u32>,
     /// The period for which attempts count towards `max_attempts`; zero means for ever.
     pub window: Duration,
+    /// As with Compose, a container is left alone if a user has stopped or removed it, or if it is slow to become healthy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_compose: bool,
 }
 
 impl Default for ServiceRestart {
@@ -240,6 +260,7 @@ impl Default for ServiceRestart {
             delay: Duration::from_secs(5),
             max_attempts: None,
             window: Duration::ZERO,
+            follows_compose: false,
         }
     }
 }

@@ -27,7 +27,7 @@ fn build_takes_parallel_without_a_number_and_pushes_no_default_name() {
 }
 
 #[test]
-fn buildable_image_is_pulled_with_a_policy_or_without_sources() {
+fn buildable_image_is_pulled_if_the_registry_has_it() {
     let mut host = project("services: {}");
     let image = format!("{}/app", host.registry());
     host.write("Dockerfile", DOCKERFILE);
@@ -43,7 +43,12 @@ fn buildable_image_is_pulled_with_a_policy_or_without_sources() {
     host.hoist(&["rmi", &image]).ok();
     assert_eq!(origin("build: ., pull_policy: missing"), "pulled\n");
     assert_eq!(origin("build: ./absent"), "pulled\n");
+    assert_eq!(origin("build: ."), "pulled\n");
+    assert_eq!(origin("build: ., pull_policy: build"), "built\n");
+
+    super::files::leave_legacy_volume(&host, "p");
     assert_eq!(origin("build: ."), "built\n");
+    assert_eq!(origin("build: {dockerfile: absent}"), "pulled\n");
 }
 
 #[test]

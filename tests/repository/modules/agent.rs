@@ -204,6 +204,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
         ("attach", &["error", "inner", "io", "model", "streams"]),
         ("build", &["apparmor", "error", "inner", "io", "model", "record", "rootfs", "selinux", "spec", "streams"]),
         ("commit", &["error", "inner", "model"]),
+        ("file_mounts", &["container", "error", "inner", "record", "rootfs", "spec"]),
         ("exec", &["apparmor", "container", "error", "inner", "io", "model", "record", "rootfs", "spec", "streams"]),
         ("monitor", &["container", "error", "exec", "inner", "model"]),
         ("links", &["container", "error", "inner", "record"]),

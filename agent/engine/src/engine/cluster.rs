@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, PoisonError};
 
-use hoist_proto::spec::{FileMount, ResourcesInUse};
+use hoist_proto::spec::{FileMount, Mount, MountKind, ResourcesInUse};
 
 use super::Engine;
 use crate::{
     Result,
     cluster::{ClusterData, NewVolume},
+    model::{Container, MountPoint},
 };
 
 impl Engine {
@@ -29,6 +30,34 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn check_new_volume(&self, name: &str, content: NewVolume) -> Result<Option<String>> {
         self.inner.check_new_volume(name, content).await
+    }
+
+    /// Adds the secrets and configs that come from this machine's files to a container's mounts. Docker lists them
+    /// there, and tools that recreate a container from its description would otherwise lose them.
+    pub fn with_files_as_mounts(&self, mut container: Container) -> Container {
+        for (index, file) in container.spec.files.iter().enumerate() {
+            let Some(path) = self.inner.host_path(&container.spec, index) else { continue };
+            let source = path.display().to_string();
+
+            container.spec.mounts.push(Mount {
+                kind: MountKind::Bind,
+                source: Some(source.clone()),
+                target: file.path(),
+                read_only: true,
+                ..Mount::default()
+            });
+            container.mounts.push(MountPoint {
+                kind: MountKind::Bind,
+                name: None,
+                source,
+                target: file.path(),
+                driver: None,
+                read_write: false,
+                propagation: "rprivate".to_owned(),
+                anonymous: false,
+            });
+        }
+        container
     }
 
     /// Returns whether a reboot has erased any of a container's secrets.

@@ -26,6 +26,7 @@ impl EngineInner {
     pub(crate) fn spawn_exit_monitor(self: &Arc<Self>, handle: &Arc<ContainerHandle>, channel: SupervisorChannel) {
         self.check_health(handle);
         self.run_probes(handle);
+        self.follow_files(handle);
         let (engine, handle) = (self.clone(), handle.clone());
         self.tasks.spawn(async move {
             let exit = engine.watch(&handle, &channel).await;

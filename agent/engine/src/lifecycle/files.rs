@@ -1,15 +1,15 @@
-//! Files that the engine puts into containers: host names, secrets and configs, and the first contents of a volume.
+//! Files that the engine puts into containers: host names and the first contents of a volume.
 
 use std::collections::HashMap;
 use std::io::Read;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use hoist_network::{Endpoint, files};
-use hoist_proto::spec::{FileContent, FileMount, Mount, NetworkMode};
-use hoist_toolbox::{AtomicWrite, blocking};
+use hoist_proto::spec::{Mount, NetworkMode};
+use hoist_toolbox::blocking;
 use hoist_volume::{DirectoryPermissions, InitialVolumeCopy};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
@@ -18,7 +18,6 @@ use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::links::addresses;
 use crate::record::{ContainerRecord, DEFAULT_NETWORK};
-use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -143,82 +142,6 @@ fn without_loopback_names(hosts: &str, names: &[&str]) -> String {
         if kept.len() > 1 { format!("{}\n", kept.join(" ")) } else { String::new() }
     };
     hosts.lines().map(line).collect()
-}
-
-impl EngineInner {
-    /// Returns whether a reboot has erased any of a container's secrets.
-    pub(crate) fn lacks_secrets(&self, record: &ContainerRecord) -> bool {
-        self.missing_secrets(record).next().is_some()
-    }
-
-    /// Stores any of `files` that the container is missing. They must be the files that it was created with.
-    pub(crate) fn restore_secrets(&self, record: &ContainerRecord, files: &[FileMount]) -> Result<()> {
-        for (index, path) in self.missing_secrets(record) {
-            if let Some(FileContent::Inline(bytes)) = files.get(index).map(|file| &file.content) {
-                self.secrets.create_dir(&record.id)?;
-                AtomicWrite::PRIVATE.durable(false).write(&path, bytes)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn missing_secrets<'a>(&'a self, record: &'a ContainerRecord) -> impl Iterator<Item = (usize, PathBuf)> + 'a {
-        let in_memory = record
-            .spec
-            .files
-            .iter()
-            .enumerate()
-            .filter(|(_, file)| file.secret && matches!(file.content, FileContent::Inline(_)));
-        let paths = in_memory.map(|(index, _)| (index, self.secrets.dir(&record.id).join(format!("{index}.content"))));
-        paths.filter(|(_, path)| !path.exists())
-    }
-}
-
-/// Returns secrets and configs as mounts, with the requested owner and mode.
-pub(super) fn ready_files(engine: &EngineInner, record: &ContainerRecord) -> Result<Vec<ReadyMount>> {
-    let mut mounts = Vec::new();
-    for (index, file) in record.spec.files.iter().enumerate() {
-        let dir = if file.secret {
-            engine.secrets.create_dir(&record.id)?
-        } else {
-            let dir = engine.container_dir(&record.id).join("files");
-            fs_err::create_dir_all(&dir)?;
-            dir
-        };
-        let path = dir.join(format!("{index}.content"));
-        if let FileContent::HostPath(host) = &file.content {
-            let bytes = fs_err::read(host).map_err(|error| {
-                EngineError::InvalidParameter(format!("cannot read file {host} of {:?}: {error}", file.source))
-            })?;
-            fs_err::write(&path, bytes)?;
-        } else if let Some(bytes) = current_content(engine, record, index) {
-            AtomicWrite::PRIVATE.durable(!file.secret).write_if_changed(&path, &bytes)?;
-        } else if !path.exists() {
-            return Err(EngineError::Conflict(format!(
-                "secret {:?} was only kept in memory and is not available since the reboot: wait until a manager is reachable, or recreate the container if it is not part of a service",
-                file.source
-            )));
-        }
-        fs_err::os::unix::fs::chown(&path, Some(file.uid), Some(file.gid))?;
-        fs_err::set_permissions(&path, std::fs::Permissions::from_mode(file.mode.unwrap_or(0o444) & 0o7777))?;
-        let options = BindOptions { read_only: true, ..BindOptions::default() };
-        mounts.push(ReadyMount::Bind { source: path, target: file.path(), options });
-    }
-    Ok(mounts)
-}
-
-/// Returns the current content of the file from which a project's secret or config was read, such as a certificate
-/// that has been renewed. If the file is gone, the container keeps its content.
-fn current_content(engine: &EngineInner, record: &ContainerRecord, index: usize) -> Option<Vec<u8>> {
-    const MAX_BYTES: u64 = 1 << 20;
-    let source = engine.cluster_data()?.file_source(&record.spec, index)?;
-    let is_usable = fs_err::metadata(&source).is_ok_and(|meta| meta.is_file() && meta.len() <= MAX_BYTES);
-    let content = is_usable.then(|| fs_err::read(&source).ok()).flatten();
-    if content.is_none() {
-        let file = source.display();
-        tracing::warn!(container = %record.name, %file, "cannot read a secret or config again; keeping its content");
-    }
-    content
 }
 
 /// Copies the image's contents at a mount's target into its empty volume.

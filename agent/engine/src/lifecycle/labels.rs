@@ -90,7 +90,9 @@ pub(super) async fn apply(
         }
         let ReadyMount::Bind { source, target, .. } = ready else { continue };
         let Some(mount) = record.mounts.get(index).map(|planned| &planned.mount) else {
-            paths.push((source.clone(), LabelSharing::Private));
+            if engine.is_file_copy(record, source) {
+                paths.push((source.clone(), LabelSharing::Private));
+            }
             continue;
         };
         match (mount.kind, mount.selinux.as_deref()) {

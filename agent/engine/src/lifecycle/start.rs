@@ -182,9 +182,9 @@ impl EngineInner {
         let sources = mounts::SourceContext { engine: self, record, root: &root, image: &image, has_run };
         let prepare = async {
             let (mut mounts, opened) = sources.prepare_all().await?;
-            mounts.extend(files::ready_files(self, record)?);
+            mounts.extend(self.ready_files(record, &root)?);
             let Some(run_as) = &record.spec.run_as else {
-                return Ok((mounts, opened, first_user(&root, record)?, Vec::new()));
+                return Ok((mounts, opened, first_user(self, &root, record)?, Vec::new()));
             };
             let dir = self.container_dir(&record.id);
             let files = account::ContainerFiles { dir: &dir, root: &root, upper: &snapshot.upper, opened: &opened };
@@ -438,9 +438,9 @@ fn startable(handle: &ContainerHandle) -> Result<()> {
 }
 
 /// Returns the user of the container's first process.
-fn first_user(root: &LayerUnion, record: &ContainerRecord) -> Result<ResolvedUser> {
+fn first_user(engine: &EngineInner, root: &LayerUnion, record: &ContainerRecord) -> Result<ResolvedUser> {
     let effective = &record.effective;
-    let user = resolve_container_user(root, &record.spec, &effective.user)?;
+    let user = resolve_container_user(root, &record.spec, &effective.user, engine.passwd_copy(record))?;
     let later = if user.uid == 0 && AvailableIds::is_single_id() { reexec_user(root, effective) } else { None };
     Ok(later.and_then(|later| resolve_user(root, &later, &[]).ok()).unwrap_or(user))
 }

@@ -165,6 +165,9 @@ impl EngineInner {
             }
             (cell.state.status == ContainerStatus::Paused, cell.exits)
         };
+        if !ends {
+            self.update_files(&handle.record()).await;
+        }
         self.signal(&handle, number).await?;
         if number != SIGKILL_NUMBER {
             return Ok(());

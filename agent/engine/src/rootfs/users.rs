@@ -1,6 +1,6 @@
 //! Converts `user[:group]` to numbers, using the container's own passwd and group files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{ContainerSpec, MountKind, RunAs};
 use hoist_toolbox::ids::{self, AvailableIds};
@@ -47,10 +47,17 @@ pub(crate) fn resolve_user(root: &LayerUnion, text: &str, extra: &[String]) -> R
 }
 
 /// Finds the user of a container's process. As in Docker, the ids come from the container's own files, and the home
-/// directory from the `/etc/passwd` that the process sees, which is often the host's.
-pub(crate) fn resolve_container_user(root: &LayerUnion, spec: &ContainerSpec, text: &str) -> Result<ResolvedUser> {
+/// directory from the `/etc/passwd` that the process sees, which is often the host's. `passwd_config` is the file of a
+/// config with that target.
+pub(crate) fn resolve_container_user(
+    root: &LayerUnion,
+    spec: &ContainerSpec,
+    text: &str,
+    passwd_config: Option<PathBuf>,
+) -> Result<ResolvedUser> {
     let mut user = resolve_user(root, text, &spec.group_add)?;
-    if let Some(passwd) = mounted_passwd(spec) {
+    let from_config = passwd_config.and_then(|path| std::fs::read_to_string(path).ok());
+    if let Some(passwd) = from_config.or_else(|| mounted_passwd(spec)) {
         user.home = home_of(&passwd, user.uid);
     }
     Ok(user)

@@ -365,6 +365,7 @@ fn secrets_and_configs_are_files() {
             mode: Some(0o440),
             secret,
             content: FileContent::Inline(content.to_vec()),
+            sharing: None,
         };
         let spec = ContainerSpec {
             files: vec![file(true, "", b"hidden-word"), file(false, "/etc/app.conf", b"plain")],

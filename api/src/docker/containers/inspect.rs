@@ -21,7 +21,7 @@ pub async fn inspect(
     versioned: IsVersioned,
     params: QueryParams,
 ) -> Result<Json<ContainerInspectResponse>, ApiError> {
-    let container = state.engine.inspect(&id).await?;
+    let container = state.engine.with_files_as_mounts(state.engine.inspect(&id).await?);
     let mut shown = inspect::inspect(&container, version);
     shown.host_config.runtime = versioned.runtime(&shown.host_config.runtime, &state.engine.runtimes()).to_owned();
     let links = state.engine.links().into_iter().filter(|link| link.holder == container.id);

@@ -147,6 +147,12 @@ pub struct BuildArgs {
     /// Remove intermediate containers even if the build fails; this is always done.
     #[arg(long, hide = true)]
     pub force_rm: bool,
+    /// Compress the build context; this has no effect.
+    #[arg(long, hide = true)]
+    pub compress: bool,
+    /// Keep intermediate containers; this has no effect.
+    #[arg(long, hide = true)]
+    pub no_rm: bool,
     /// Memory limit for RUN steps.
     #[arg(short, long, value_name = "BYTES")]
     pub memory: Option<String>,
@@ -500,6 +506,9 @@ pub struct RmArgs {
     /// Do not ask for confirmation.
     #[arg(short, long)]
     pub force: bool,
+    /// An option of Compose V1; this has no effect.
+    #[arg(short, long, hide = true)]
+    pub all: bool,
     /// Stop running containers first.
     #[arg(short, long)]
     pub stop: bool,

@@ -16,6 +16,9 @@ use crate::ProgressMode;
 pub struct ComposeArgs {
     #[command(flatten)]
     pub project: ProjectArgs,
+    /// The former name of `--project-directory`.
+    #[arg(long = "workdir", value_name = "DIR", conflicts_with = "project_directory", hide = true)]
+    pub project_workdir: Option<PathBuf>,
     /// Print the version.
     #[arg(short = 'v', long)]
     pub version: bool,
@@ -27,7 +30,7 @@ pub struct ComposeArgs {
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Project options")]
 pub struct ProjectArgs {
-    /// Compose file; can be repeated; `-` is standard input, and `oci://NAME` a published project.
+    /// Compose file; can be repeated; can also be `-` for standard input, a Git address, or `oci://NAME`.
     #[arg(short = 'f', long = "file", value_name = "FILE", id = "project_file")]
     pub files: Vec<PathBuf>,
     /// Registry for compose files that may use plain HTTP or an untrusted certificate.
@@ -39,6 +42,12 @@ pub struct ProjectArgs {
     /// Whether `.env` of the current directory is ignored, because it would rename an existing project.
     #[arg(skip)]
     pub project_env_only: bool,
+    /// The current directory with the symbolic links through which it was entered, if the project goes by that path.
+    #[arg(skip)]
+    pub linked_directory: Option<PathBuf>,
+    /// Whether the project keeps a `.yaml` file that has a `.yml` file beside it.
+    #[arg(skip)]
+    pub prefers_yaml: bool,
     /// Project name.
     #[arg(short = 'p', long, value_name = "NAME")]
     pub project_name: Option<String>,

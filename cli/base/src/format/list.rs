@@ -96,7 +96,12 @@ impl ListLayout<'_> {
         };
         let columns = unescape(&table);
         let template = Template::parse(&columns)?;
-        let mut lines = vec![template.render(&self.heading())?];
+        // A template that looks into a list, as with `range`, cannot be applied to the list's heading.
+        let looks_into_list = columns.contains("range ") || columns.contains("index ");
+        let heading = template
+            .render(&self.heading())
+            .or_else(|error| if looks_into_list { Ok(String::new()) } else { Err(error) })?;
+        let mut lines = vec![heading];
         for row in &rows {
             let line = template.render(row)?.replace('\n', " ");
             // For a terminal, escape the text before the columns are measured.

@@ -139,6 +139,12 @@ impl TerminalSession {
                 // Read standard input only as fast as the other side accepts it.
                 (input, permit) = typed_next(&mut typed, &send) => match input {
                     StdinEvent::Bytes(bytes) => permit.send(Some(self.wire.input(bytes))),
+                    // A pseudo-terminal cannot be half closed. The first Ctrl-D ends an incomplete line.
+                    StdinEvent::End if self.tty && !is_terminal && !self.wire.ends_input_by_closing() => {
+                        typed = None;
+                        let frames = [Bytes::from_static(b"\x04\x04"), Bytes::new()].map(|bytes| self.wire.input(bytes));
+                        permit.send(Some(frames.concat().into()));
+                    }
                     StdinEvent::End => {
                         typed = None;
                         permit.send((!self.wire.ends_input_by_closing()).then(|| self.wire.input(Bytes::new())));

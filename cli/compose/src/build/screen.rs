@@ -186,11 +186,11 @@ impl BuildScreen {
         }
         let (number, name) = (step.number, step.name.clone());
         match state {
-            DisplayedStepState::Running => self.printer.say(format!("{number} {name}")),
+            DisplayedStepState::Running => self.printer.build_log(format!("{number} {name}")),
             DisplayedStepState::Cached if step.started.is_none() => {
-                self.printer.say(format!("{number} {name}\n{number} {}", word()));
+                self.printer.build_log(format!("{number} {name}\n{number} {}", word()));
             }
-            _ => self.printer.say(format!("{number} {}", word())),
+            _ => self.printer.build_log(format!("{number} {}", word())),
         }
     }
 
@@ -199,7 +199,7 @@ impl BuildScreen {
         let Some(step) = self.steps.get_mut(&id) else { return };
         let since = step.started.map(|started| now - started).unwrap_or_default().as_secs_f64();
         if self.mode == BuildProgressMode::Plain {
-            self.printer.say(format!("{} {since:.3} {line}", step.number));
+            self.printer.build_log(format!("{} {since:.3} {line}", step.number));
         }
         if step.lines.len() == FAILED_STEP_TAIL_LINES {
             step.lines.pop_front();

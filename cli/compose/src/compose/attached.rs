@@ -19,6 +19,7 @@ use super::{
     live::{ContainerExit, FollowSelection, ProjectFollower},
     log_view::{LogStyle, LogView},
     output::LogRange,
+    unlogged::{self, AttachedLines},
 };
 
 /// The exit code of an interrupted command, as in a shell.
@@ -37,6 +38,8 @@ pub struct ForegroundOptions {
     pub began: String,
     /// Containers that `up` has started; some may have exited already.
     pub started: BTreeSet<String>,
+    /// The output of the containers that keep no logs, by id.
+    pub unlogged: BTreeMap<String, AttachedLines>,
     pub abort_on_exit: bool,
     pub abort_on_failure: bool,
     pub exit_code_from: Option<String>,
@@ -47,6 +50,17 @@ pub struct ForegroundOptions {
 }
 
 impl ForegroundOptions {
+    /// Returns the services whose exits end the command; empty means all.
+    fn awaited(&self) -> Vec<String> {
+        if self.watches {
+            return Vec::new();
+        }
+
+        // A service whose output is hidden still counts if it is named, or if its exit can decide the exit code.
+        let awaits_hidden = !self.named.is_empty() || self.stops_on_exit() || self.abort_on_failure;
+        if awaits_hidden { self.named.clone() } else { self.services.clone() }
+    }
+
     /// Returns whether the whole project stops because this container has stopped.
     fn is_stopped_by(&self, project: &Project, end: &ContainerExit) -> bool {
         if self.exit_code_from.as_ref() == Some(&end.service) {
@@ -96,20 +110,22 @@ pub async fn run(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
-    how: ForegroundOptions,
+    mut how: ForegroundOptions,
     mut signals: ShutdownSignals,
 ) -> CommandResult {
+    let attached = std::mem::take(&mut how.unlogged);
     let view = LogView::new(context.printer, LogStyle { prefix: how.prefix, colour: how.colour });
     let span =
         LogRange { follow: true, timestamps: how.timestamps, since: Some(how.began.clone()), ..LogRange::default() };
     let choice = FollowSelection {
         followed: Box::new(|container: &Container| project.services.contains_key(container.service())),
         shown: Box::new(|container: &Container| how.services.iter().any(|service| service == container.service())),
-        awaited: if how.watches { Vec::new() } else { how.named.clone() },
+        awaited: how.awaited(),
         strict: false,
     };
     let (mut live, present) =
         ProjectFollower::open(context, &project.name, (view, span), choice, how.began.clone()).await?;
+    live.set_unlogged(unlogged::services(project, &how.services), attached);
     for container in present {
         let is_old = !container.is_running() && !how.started.contains(&container.id);
         live.add(container, is_old);

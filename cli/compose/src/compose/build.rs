@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
+use futures_util::future::join_all;
 use hoist_args::build::BuildProgressMode;
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::Mode};
 use hoist_compose::model::{Build, DependencySelection, Project, Service};
@@ -16,7 +17,7 @@ use indexmap::IndexSet;
 
 use super::{
     args::{BuildArgs, ContainerCreationArgs, ProjectArgs, PullChoice},
-    project, pull,
+    project, pull, released_image,
 };
 use crate::build::builders;
 use crate::build::{
@@ -44,7 +45,7 @@ pub struct BuildOverrides {
 /// `hoist compose build`.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> CommandResult {
-    builders::check(&flags.builder)?;
+    builders::activate(context, &flags.builder)?;
     let project = project::load_for(context, args, &flags.services)?;
     let dependents =
         if flags.with_dependencies { DependencySelection::WithDependencies } else { DependencySelection::Alone };
@@ -76,7 +77,10 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Co
         sbom: flags.sbom.clone(),
         one_platform: false,
     };
-    let found = build(context, args, &project, &wanted, &choice, flags.quiet).await?;
+    // The standard output of `up` and `run` belongs to the containers, so only this command uses it for the log.
+    let mut context = context.clone();
+    context.printer = context.printer.with_build_log_as_data();
+    let found = build(&context, args, &project, &wanted, &choice, flags.quiet).await?;
     Ok(if flags.check && found { Exit::FAILED } else { Exit::OK })
 }
 
@@ -95,14 +99,7 @@ pub async fn build_required_images(
     }
     let dependents = if no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let chosen = project.clone().with_services(services, dependents).map_err(|error| Failure::from_error(&error))?;
-    let mut wanted = Vec::new();
-    for service in chosen.services.values().filter(|service| service.build.is_some()) {
-        let always = make.build || make.pull == PullChoice::Build || service.pull_policy.as_deref() == Some("build");
-        let image = project.image_of(service);
-        if always || !(is_here(context, &image).await? || pull_instead(context, args, service, make).await?) {
-            wanted.push(service.name.clone());
-        }
-    }
+    let wanted = pull_or_select(context, args, &chosen, make).await?;
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
@@ -116,28 +113,40 @@ async fn has_several_nodes(context: &Context) -> Result<bool, Failure> {
     Ok(context.client.info().await?.swarm.nodes > 1)
 }
 
-/// Pulls the image of a service that has a build section, if a policy says so or the sources are not here. Returns
-/// whether that has made the build unnecessary.
-///
-/// Without a policy Compose pulls first too, but the name of a local image may belong to a stranger in the registry.
-async fn pull_instead(
+/// Pulls the missing images that need not be built, and returns the services that are left to build.
+async fn pull_or_select(
     context: &Context,
     args: &ProjectArgs,
-    service: &Service,
+    project: &Project,
     make: &ContainerCreationArgs,
-) -> Result<bool, Failure> {
-    let sources = service.build.as_ref().and_then(|build| build.context.as_deref()).map(ContextLocation::parse);
-    let prefers_pull = match (make.pull, service.pull_policy.as_deref()) {
-        (PullChoice::Never, _) | (PullChoice::Policy, Some("never")) => false,
-        (PullChoice::Policy, None) => matches!(sources, Some(ContextLocation::Directory(path)) if !path.exists()),
-        _ => true,
-    };
-    let Some(image) = service.image.as_ref().filter(|_| prefers_pull) else { return Ok(false) };
-    if args.dry_run {
-        return Ok(true);
+) -> Result<Vec<String>, Failure> {
+    let mut wanted = Vec::new();
+    let mut missing = Vec::new();
+    for service in project.services.values().filter(|service| service.build.is_some()) {
+        if make.build || make.pull == PullChoice::Build || service.pull_policy.as_deref() == Some("build") {
+            wanted.push(service.name.clone());
+        } else if !is_here(context, &project.image_of(service)).await? {
+            missing.push(service);
+        }
     }
-    pull::try_pull(context, args, (image.clone(), service.platform.clone()), make.quiet_pull).await?;
-    is_here(context, image).await
+
+    // All at once, so that a registry that hangs costs one timeout.
+    let choices =
+        join_all(missing.iter().map(|service| released_image::prefers_pull(context, project, service, make.pull)))
+            .await;
+
+    for (service, prefers_pull) in missing.into_iter().zip(choices) {
+        let image = project.image_of(service);
+        if prefers_pull && !args.dry_run {
+            pull::try_pull(context, args, (image.clone(), service.platform.clone()), make.quiet_pull).await?;
+        }
+
+        let is_pulled = prefers_pull && (args.dry_run || is_here(context, &image).await?);
+        if !is_pulled {
+            wanted.push(service.name.clone());
+        }
+    }
+    Ok(wanted)
 }
 
 pub(super) async fn is_here(context: &Context, image: &str) -> Result<bool, Failure> {

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use hoist_cli_base::{CommandResult, Context, Exit, credentials, failure::Failure};
 use hoist_compose::{
-    LoadOptions, ServiceErrorPolicy, load_model,
+    LoadOptions, ServiceErrorPolicy, load_model_with,
     model::{DependencySelection, Project},
 };
 
 use super::{
     args::{ConfigArgs, ConfigFormat, ProjectArgs},
+    git::GitFiles,
     project,
 };
 
@@ -68,7 +69,7 @@ fn canonical(project: &Project, format: ConfigFormat) -> String {
 
 /// Returns the merged files before they are converted to a project. They may still contain variables.
 fn unfinished(context: &Context, options: &LoadOptions, config: &ConfigArgs) -> Result<String, Failure> {
-    let loaded = load_model(options).map_err(|error| Failure::new(error.to_string()))?;
+    let loaded = load_model_with(options, &GitFiles).map_err(|error| Failure::new(error.to_string()))?;
     for warning in &loaded.warnings {
         context.printer.warn(warning.to_string());
     }
@@ -142,7 +143,7 @@ fn hashes(project: &Project, which: &str) -> Result<String, Failure> {
     let mut out = String::new();
     for name in names {
         let service = project.services.get(name).ok_or_else(|| project::no_such_service(name, Some(project)))?;
-        out.push_str(&format!("{name} {}\n", project.config_hash(service)));
+        out.push_str(&format!("{name} {}\n", project.docker_hash(service)));
     }
     Ok(out)
 }
@@ -184,8 +185,8 @@ fn formatted(value: &serde_json::Value, format: ConfigFormat) -> String {
 
 /// Returns the variables used in the files, by default as a table.
 fn variables(context: &Context, options: &LoadOptions, format: Option<ConfigFormat>) -> Result<String, Failure> {
-    let loaded =
-        load_model(&LoadOptions { interpolate: false, ..options.clone() }).map_err(|e| Failure::new(e.to_string()))?;
+    let loaded = load_model_with(&LoadOptions { interpolate: false, ..options.clone() }, &GitFiles)
+        .map_err(|e| Failure::new(e.to_string()))?;
     for warning in &loaded.warnings {
         context.printer.warn(warning.to_string());
     }

@@ -16,6 +16,7 @@ use super::{
     containers::{self, Container, ContainerSelection},
     log_view::LogView,
     output::{self, LogRange, OutputEvent},
+    unlogged::AttachedLines,
 };
 
 /// How long a manually stopped container may take to start again before it counts as exited.
@@ -82,6 +83,10 @@ pub struct ProjectFollower<'a> {
     ends: VecDeque<ContainerExit>,
     /// Whether the last container that exited was stopped manually, and may be started again.
     may_return: bool,
+    /// The services whose output is read by attaching, because they keep no logs.
+    unlogged: Vec<String>,
+    /// The streams that were opened before their containers started, by id.
+    attached: BTreeMap<String, AttachedLines>,
 }
 
 impl<'a> ProjectFollower<'a> {
@@ -99,8 +104,22 @@ impl<'a> ProjectFollower<'a> {
         present.retain(|container| (choice.followed)(container));
         let (to, from) = mpsc::channel(256);
         let (sources, ends) = (BTreeMap::new(), VecDeque::new());
-        let live =
-            Self { context, project, choice, view, span, began, events, to, from, sources, ends, may_return: false };
+        let live = Self {
+            context,
+            project,
+            choice,
+            view,
+            span,
+            began,
+            events,
+            to,
+            from,
+            sources,
+            ends,
+            may_return: false,
+            unlogged: Vec::new(),
+            attached: BTreeMap::new(),
+        };
         Ok((live, present))
     }
 
@@ -118,6 +137,11 @@ impl<'a> ProjectFollower<'a> {
             }
         }
         self.sources.insert(source.container.id.clone(), source);
+    }
+
+    pub fn set_unlogged(&mut self, services: Vec<String>, attached: BTreeMap<String, AttachedLines>) {
+        self.unlogged = services;
+        self.attached = attached;
     }
 
     pub fn set_awaited(&mut self, services: Vec<String>) {
@@ -245,7 +269,14 @@ impl<'a> ProjectFollower<'a> {
     fn start_reading(&mut self, source: &mut FollowedContainer, span: LogRange) {
         if (self.choice.shown)(&source.container) {
             self.view.source(&source.container.log_name(self.project));
-            output::read(&self.context.client, &source.container, self.project, span, self.to.clone());
+            let client = &self.context.client;
+            let container = &source.container;
+            if self.unlogged.iter().any(|service| service == container.service()) {
+                let attached = self.attached.remove(&container.id);
+                output::read_attached(client, container, self.project, attached, span.timestamps, self.to.clone());
+            } else {
+                output::read(client, container, self.project, span, self.to.clone());
+            }
             source.reading = true;
         }
     }

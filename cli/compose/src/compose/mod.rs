@@ -14,6 +14,9 @@ mod data;
 pub mod events;
 mod existing;
 mod follow;
+mod git;
+mod host_files;
+mod identity;
 mod lifecycle;
 mod live;
 mod log_view;
@@ -26,12 +29,14 @@ mod providers;
 mod ps;
 mod publish;
 mod pull;
+mod released_image;
 mod remote;
 mod revisions;
 mod routes;
 mod rows;
 mod run;
 mod sent_files;
+mod unlogged;
 mod up;
 mod watch;
 
@@ -103,7 +108,8 @@ pub async fn watch(context: &Context, command: WatchCommand) -> CommandResult {
 
 /// `hoist compose …`
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: ComposeArgs) -> CommandResult {
+pub async fn run(context: &Context, mut args: ComposeArgs) -> CommandResult {
+    args.project.project_directory = args.project.project_directory.or(args.project_workdir.take());
     with_style(context, &args.project, async |context| dispatch(context, &args).await).await
 }
 
@@ -114,6 +120,8 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
             false => Err(Failure::usage("a command is missing").hint("hoist compose --help lists the commands")),
         };
     };
+
+    warn_about_obsolete_flags(context, command);
 
     let project = &match command {
         ComposeCommand::Ls(_) | ComposeCommand::Version(_) => args.project.clone(),
@@ -167,6 +175,19 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
         ComposeCommand::Volumes(flags) => ps::volumes(context, project, flags).await,
         ComposeCommand::Wait(flags) => ps::wait(context, project, flags).await,
         ComposeCommand::Watch(flags) => watch::run(context, project, flags).await,
+    }
+}
+
+/// Reports the flags of Compose V1 that scripts still pass, and that Docker Compose ignores too.
+fn warn_about_obsolete_flags(context: &Context, command: &ComposeCommand) {
+    let flags = match command {
+        ComposeCommand::Build(build) => vec![("--compress", build.compress), ("--no-rm", build.no_rm)],
+        ComposeCommand::Rm(rm) => vec![("--all", rm.all)],
+        _ => Vec::new(),
+    };
+
+    for (flag, _) in flags.iter().filter(|(_, is_given)| *is_given) {
+        context.printer.warn(format!("{flag} is obsolete and has no effect; remove it"));
     }
 }
 

@@ -16,7 +16,11 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Com
     let known = project::resolve_project(context, args).await?;
     let which = if exec.index.is_some() { ContainerSelection::Running } else { ContainerSelection::RunningWithOneOff };
     let found = containers::find_one(context, &known.name, &exec.service, exec.index, which).await?;
-    let terminal = std::io::IsTerminal::is_terminal(&std::io::stdin()) && context.printer.out_is_terminal();
+    let terminal = match std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        true => exec.tty || context.printer.out_is_terminal(),
+        // Scripts pass `-it` by habit, and a pseudo-terminal would alter their input.
+        false => exec.tty && !exec.interactive,
+    };
     if args.dry_run {
         return say(context, &format!("exec in container {}: {}", found.name(), exec.command.join(" ")));
     }
@@ -30,7 +34,7 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Com
             env_files: Vec::new(),
             interactive: exec.interactive && !exec.detach,
             privileged: exec.privileged,
-            tty: !exec.no_tty && !exec.detach && (exec.tty || terminal),
+            tty: !exec.no_tty && !exec.detach && terminal,
             user: exec.user.clone(),
             workdir: exec.workdir.clone(),
             words,

@@ -11,7 +11,11 @@ use hyper::body::Incoming;
 use jiff::Timestamp;
 use tokio::{sync::mpsc, task::JoinHandle};
 
-use super::{containers::Container, log_view::LineSplitter};
+use super::{
+    containers::Container,
+    log_view::LineSplitter,
+    unlogged::{self, AttachedLines},
+};
 
 /// Selects a part of a container's output.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +58,39 @@ pub fn read(
         // If the receiver was dropped, the result is no longer needed.
         let _ = to.send(OutputEvent::End { id, failure }).await;
     })
+}
+
+/// Like [`read`], for a container that keeps no logs. Without `attached`, the output begins now.
+pub fn read_attached(
+    client: &Client,
+    container: &Container,
+    project: &str,
+    attached: Option<AttachedLines>,
+    timestamps: bool,
+    to: mpsc::Sender<OutputEvent>,
+) {
+    let client = client.clone();
+    let id = container.id.clone();
+    let name = container.log_name(project);
+
+    tokio::spawn(async move {
+        let mut attached = match attached {
+            Some(lines) => Ok(lines),
+            None => unlogged::attach(&client, &id, true).await,
+        };
+
+        while let Ok(lines) = &mut attached
+            && let Some((time, text)) = lines.recv().await
+        {
+            let line = if timestamps { [format!("{time:.9} ").into_bytes(), text].concat() } else { text };
+            if to.send(OutputEvent::Line { id: id.clone(), name: name.clone(), time: None, line }).await.is_err() {
+                return;
+            }
+        }
+
+        // If the receiver was dropped, the result is no longer needed.
+        let _ = to.send(OutputEvent::End { id, failure: attached.err() }).await;
+    });
 }
 
 async fn ask(client: &Client, id: &str, span: &LogRange, timestamps: bool) -> Result<(Incoming, bool), Failure> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, env, path::Path};
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure, spec::CallerEnvironment};
 use hoist_compose::{
-    ConfigFile, LoadOptions, ServiceErrorPolicy, load,
+    ConfigFile, LoadOptions, ServiceErrorPolicy,
     model::{Project, hoist_keys},
 };
 use hoist_image::Platform;
@@ -14,7 +14,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::suggest;
 
-use super::{args::ProjectArgs, as_me, containers, remote, up};
+use super::{args::ProjectArgs, as_me, containers, git::GitFiles, remote, up};
 
 /// Completes the `--env` flags that only name a variable with the project's value, which may come from `.env`.
 pub fn complete_env_flags(flags: &[String], project: Option<&Project>) -> Vec<String> {
@@ -50,6 +50,7 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
             context.client.host()
         ));
     }
+    project.record_docker_hashes();
     fill_proxies(&mut project, &context.proxies);
     fill_platform(&mut project);
     hoist_convert::keep_files_executable(&mut project);
@@ -89,7 +90,7 @@ fn fill_platform(project: &mut Project) {
 
 /// Loads a project with these options and prints its warnings.
 pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Failure> {
-    let loaded = load(options).map_err(|error| Failure::new(error.to_string()))?;
+    let loaded = hoist_compose::load_with(options, &GitFiles).map_err(|error| Failure::new(error.to_string()))?;
     for warning in &loaded.warnings {
         context.printer.warn(warning.to_string());
     }
@@ -105,15 +106,15 @@ pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Fai
 /// Returns the context that the project's files name, if they are files on this machine.
 pub fn context(args: &ProjectArgs) -> Option<String> {
     let files = args.files.iter().cloned().map(ConfigFile::Path).collect();
-    hoist_compose::context_of(&options_with(args, files).ok()?)
+    hoist_compose::context_of(&options_with(args, files).ok()?, &GitFiles)
 }
 
-fn options_with(args: &ProjectArgs, files: Vec<ConfigFile>) -> Result<LoadOptions, Failure> {
+pub(super) fn options_with(args: &ProjectArgs, files: Vec<ConfigFile>) -> Result<LoadOptions, Failure> {
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
     let mut env = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect::<BTreeMap<_, _>>();
-    let directory = env::current_dir()?;
+    let directory = args.linked_directory.clone().map_or_else(env::current_dir, Ok)?;
     // Only shells set it; sudo and service managers do not.
     env.entry("PWD".to_owned()).or_insert_with(|| directory.to_string_lossy().into_owned());
     Ok(LoadOptions {
@@ -123,6 +124,7 @@ fn options_with(args: &ProjectArgs, files: Vec<ConfigFile>) -> Result<LoadOption
         profiles: args.profiles.clone(),
         env_files: args.env_files.clone(),
         project_env_only: args.project_env_only,
+        prefers_yaml: args.prefers_yaml,
         env,
         ..LoadOptions::new(directory)
     })
@@ -191,10 +193,12 @@ impl ResolvedProject {
     /// Returns the project's services that the files do not define, if there are files.
     pub async fn orphans(&self, context: &Context) -> Result<Vec<String>, Failure> {
         let Some(project) = &self.project else { return Ok(Vec::new()) };
-        let Some(records) = records(context, &self.name).await? else { return Ok(Vec::new()) };
+        let services = records(context, &self.name).await?.map(|records| records.services).unwrap_or_default();
+        let found = containers::list(context, &self.name, &[], containers::ContainerSelection::All).await?;
 
-        let names = records.services.iter().filter_map(|service| name_in_file(&service.spec));
-        Ok(names.filter(|name| !defines(project, name)).cloned().collect())
+        let recorded = services.iter().filter_map(|service| name_in_file(&service.spec)).map(String::as_str);
+        let names = recorded.chain(found.iter().map(containers::owner));
+        Ok(names.filter(|name| !defines(project, name)).map(str::to_owned).collect())
     }
 
     /// Returns the containers of these services, or of all but the inactive ones.

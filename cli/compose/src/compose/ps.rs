@@ -70,7 +70,7 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> CommandRe
 }
 
 /// The columns that only a `table` template selects.
-const OTHER_PS_COLUMNS: [(&str, &str); 13] = [
+const OTHER_PS_COLUMNS: [(&str, &str); 14] = [
     ("CONTAINER ID", "ID"),
     ("NAMES", "Names"),
     ("PROJECT", "Project"),
@@ -83,6 +83,7 @@ const OTHER_PS_COLUMNS: [(&str, &str); 13] = [
     ("MOUNTS", "Mounts"),
     ("LOCAL VOLUMES", "LocalVolumes"),
     ("NETWORKS", "Networks"),
+    ("PUBLISHERS", "Publishers"),
     ("SIZE", "Size"),
 ];
 
@@ -101,8 +102,9 @@ fn status_name(status: ContainerStatus) -> &'static str {
 fn row(container: &Container, whole: bool) -> Value {
     let command = if whole { container.command.clone() } else { truncate(&container.command, 20) };
     let id = if whole { container.id.as_str() } else { container.id.get(..12).unwrap_or(&container.id) };
-    let publishers: Vec<Value> = container
-        .ports
+    let mut sorted_ports: Vec<&PortSummary> = container.ports.iter().collect();
+    sorted_ports.sort_by_key(|port| (port.private, &port.ip, port.public, &port.protocol));
+    let publishers: Vec<Value> = sorted_ports
         .iter()
         .map(|port| {
             json!({
@@ -158,16 +160,19 @@ fn truncate(text: &str, length: usize) -> String {
     text.chars().take(length - 1).chain(['…']).collect()
 }
 
-/// Formats ports like Docker: `0.0.0.0:8080->80/tcp, 53/udp`.
+/// Formats ports like Docker: `53/udp, 0.0.0.0:8080->80/tcp`.
 fn ports(ports: &[PortSummary]) -> String {
-    let mut texts: Vec<String> = ports
+    let is_remapped = |port: &PortSummary| port.public.is_some_and(|public| public != port.private);
+    let mut sorted: Vec<&PortSummary> = ports.iter().collect();
+    sorted.sort_by_key(|port| (is_remapped(port), port.private, &port.ip, port.public, &port.protocol));
+
+    let mut texts: Vec<String> = sorted
         .iter()
         .map(|port| match published_address(port) {
             Some(outside) => format!("{outside}->{}/{}", port.private, port.protocol),
             None => format!("{}/{}", port.private, port.protocol),
         })
         .collect();
-    texts.sort();
     texts.dedup();
     texts.join(", ")
 }
@@ -351,7 +356,7 @@ mod tests {
     fn ports_are_formatted_like_docker() {
         let port = |ip: &str, public| PortSummary { ip: ip.into(), private: 80, public, protocol: "tcp".into() };
         let list = [port("::", Some(8080)), port("0.0.0.0", Some(8080)), port("", None)];
-        assert_eq!(ports(&list), "0.0.0.0:8080->80/tcp, 80/tcp, [::]:8080->80/tcp");
+        assert_eq!(ports(&list), "80/tcp, 0.0.0.0:8080->80/tcp, [::]:8080->80/tcp");
         assert_eq!(truncate("/docker-entrypoint.sh nginx", 20), "/docker-entrypoint.…");
     }
 }

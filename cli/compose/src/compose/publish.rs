@@ -5,14 +5,16 @@ use std::path::Path;
 use hoist_args::compose::{OciVersion, PublishArgs};
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_cli_engine::{manifest::name, prompt};
-use hoist_compose::{LoadOptions, load_model, model::Project};
+use hoist_compose::{LoadOptions, load_model_with, model::Project};
 use hoist_image::{Descriptor, Digest, Error, Reference, media_type};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::{
     args::{ConfigFormat, ProjectArgs, PushArgs},
-    config, project, pull,
+    config,
+    git::GitFiles,
+    project, pull,
     remote::{self, failed},
 };
 use crate::build::imagetools::{self, RegistryAccess};
@@ -41,7 +43,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> 
     // Variables and relative paths stay as they are written, because they depend on who uses the project.
     let written = LoadOptions { interpolate: false, resolve_paths: false, ..options.clone() };
     let load = |options: &LoadOptions| {
-        load_model(options).map(|loaded| loaded.model).map_err(|error| Failure::new(error.to_string()))
+        load_model_with(options, &GitFiles).map(|loaded| loaded.model).map_err(|error| Failure::new(error.to_string()))
     };
     let (mut model, here) = (load(&written)?, load(&options)?);
     let revealed = revealed(&model, flags.with_env);

@@ -90,7 +90,14 @@ pub fn fetch(context: &Context, args: &ProjectArgs, text: &str) -> Result<PathBu
         }
         Ok(compose)
     };
-    // The functions that load projects are synchronous, so this needs its own runtime.
+    download(text, work)
+}
+
+/// Waits for a download. The functions that load projects are synchronous, so it needs its own runtime.
+pub(super) fn download(
+    text: &str,
+    work: impl Future<Output = Result<PathBuf, Failure>> + Send,
+) -> Result<PathBuf, Failure> {
     std::thread::scope(|scope| {
         let fetching =
             scope.spawn(|| tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work));
@@ -114,10 +121,10 @@ fn file_name<'l>(layer: &'l Descriptor, annotation: &str) -> Result<&'l str, Fai
 }
 
 /// Returns the directory for fetched projects. Containers may have mounts from it.
-fn cache() -> Result<PathBuf, Failure> {
+pub(super) fn cache() -> Result<PathBuf, Failure> {
     let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let caches = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")));
-    let caches = caches.ok_or_else(|| Failure::new("cannot cache the published project: HOME is not set"))?;
+    let caches = caches.ok_or_else(|| Failure::new("cannot cache the remote project: HOME is not set"))?;
     Ok(caches.join("hoist/compose"))
 }
 

@@ -18,7 +18,7 @@ use hoist_cli_engine::container::{
     run::{RunSession, run_body},
 };
 use hoist_compose::model::{self, DependencySelection, Project};
-use hoist_convert::{OneOffContainer, one_off};
+use hoist_convert::{OneOffContainer, one_off_with};
 use hoist_docker::{
     ApiVersion,
     dto::session::{RunAttachStreams, RunRequest},
@@ -35,7 +35,7 @@ use super::{
     args::{ContainerCreationArgs, ProjectArgs, RunArgs},
     bind_sources, build,
     containers::{self, ContainerSelection},
-    lifecycle, project, providers, up,
+    host_files, lifecycle, project, providers, up,
 };
 
 #[hoist_toolbox::boxed(local)]
@@ -68,7 +68,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     use_project_volumes(context, &mut project, &flags.service, &mut over).await?;
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
-    let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
+    let inputs = host_files::one_off_inputs(context, &project).await?;
+    let made = one_off_with(&project, &flags.service, &slug, inputs, read)
+        .map_err(|problems| Failure::new(problems.join("\n")))?;
     let mut container = overlay(flags, over, &made)?;
     if container.pull == PullPolicy::Always && (service.image.is_none() || built.contains(&container.image)) {
         container.pull = PullPolicy::Missing;
@@ -133,7 +135,7 @@ async fn use_project_volumes(
     for mount in over.mounts.iter_mut().filter(|mount| mount.kind == MountKind::Volume) {
         let Some(key) = mount.source.as_deref() else { continue };
         let Some(volume) = project.volumes.get(key) else { continue };
-        service.volumes.retain(|own| own.target != mount.target);
+        service.volumes.retain(|own| Path::new(&own.target) != Path::new(&mount.target));
 
         if volume.name != key && volume_exists(context, key).await? {
             let name = &volume.name;
@@ -190,7 +192,7 @@ fn overlay(flags: &RunArgs, over: ContainerSpec, made: &OneOffContainer) -> Resu
             network.aliases.clear();
         }
     }
-    container.mounts.retain(|mount| over.mounts.iter().all(|new| new.target != mount.target));
+    container.mounts.retain(|mount| over.mounts.iter().all(|new| Path::new(&new.target) != Path::new(&mount.target)));
     container.mounts.extend(over.mounts);
     container.env.extend(over.env);
     container.labels.extend(over.labels);

@@ -11,11 +11,10 @@ use super::{FileContext, LayerLoader};
 use crate::{
     diagnostic::{format_cycle, nearest},
     load::{
-        discover::{is_remote, remote},
+        discover::locate,
         merge::{merge_service, strip_resets},
         node::{Node, NodeEntries, SourceMark, Value},
         options::ConfigFile,
-        paths::clean,
     },
 };
 
@@ -145,13 +144,13 @@ impl LayerLoader<'_> {
         let surroundings = from.map_or(own.surroundings, |file| &file.surroundings);
         let file = match extends.get("file").and_then(|file| Some((file.as_str()?, file.mark))) {
             None => from.cloned(),
-            Some((file, mark)) if is_remote(file) => {
-                self.report.error(mark, format!("service \"{name}\": extends: {}", remote(file)));
-                return None;
-            }
-            Some((file, mark)) => {
-                Some(self.extended_file(&clean(&surroundings.directory.join(file)), mark, surroundings)?)
-            }
+            Some((file, mark)) => match locate(Path::new(file), &surroundings.directory, self.files) {
+                Ok(path) => Some(self.extended_file(&path, mark, surroundings)?),
+                Err(message) => {
+                    self.report.error(mark, format!("service \"{name}\": extends: {message}"));
+                    return None;
+                }
+            },
         };
         let services = file.as_ref().map_or(own.services, |file| &file.services);
         let is_there = file.as_ref().map_or_else(|| own.get(&target), |file| file.services.get(&target)).is_some();

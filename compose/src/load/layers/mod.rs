@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use indexmap::IndexMap;
 
-use super::discover::{DiscoveredProject, is_remote, read_env, remote};
+use super::discover::{DiscoveredProject, locate, read_env};
 use super::environment::IncludedVariables;
 use super::files::FileAccess;
 use super::interpolate::{self, ReferencedVariables};
@@ -205,17 +205,17 @@ impl<'a> LayerLoader<'a> {
             let items = entry.get(key).and_then(Node::as_seq).unwrap_or_default();
             items.iter().filter_map(|item| Some((PathBuf::from(item.as_str()?), item.mark))).collect()
         };
-        let mut local = true;
-        for (path, mark) in texts("path").iter().filter(|(path, _)| is_remote(&path.to_string_lossy())) {
-            self.report.error(*mark, format!("include: {}", remote(&path.to_string_lossy())));
-            local = false;
-        }
-        if !local {
-            return None;
+        let mut paths = Vec::new();
+        for (path, mark) in texts("path") {
+            match locate(&path, &surroundings.directory, self.files) {
+                Ok(path) => paths.push((path, mark)),
+                Err(message) => {
+                    self.report.error(mark, format!("include: {message}"));
+                    return None;
+                }
+            }
         }
         let resolve = |path: &Path| clean(&surroundings.directory.join(path));
-        let paths: Vec<(PathBuf, SourceMark)> =
-            texts("path").into_iter().map(|(path, mark)| (resolve(&path), mark)).collect();
         let Some((first, _)) = paths.first() else {
             self.report.error(entry.mark, "include: the key \"path\" is missing");
             return None;
