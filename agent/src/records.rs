@@ -10,7 +10,7 @@ use std::{
 use hoist_proto::{
     id::{ConfigId, NetworkId, NodeId, SecretId, TaskId, VolumeId},
     label,
-    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task},
+    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task, TaskState},
 };
 use serde::{Deserialize, Serialize};
 
@@ -105,6 +105,15 @@ impl NodeRecords {
     /// Returns whether clients reach a task through its service's virtual address or ports.
     pub(crate) fn is_service_backend(&self, task: &Task) -> bool {
         self.lock_state().assigned.overlays.is_service_backend(&task.id)
+    }
+
+    /// Returns whether a later task has adopted a container, which `task` must then leave alone.
+    pub(crate) fn is_adopted_from(&self, task: &Task, container: &str) -> bool {
+        let rank = |task: &Task| (task.desired <= TaskState::Running, task.meta.created);
+        let known = self.lock_state();
+        let mut others = known.assigned.tasks.values();
+        others
+            .any(|other| other.adopted.as_deref() == Some(container) && other.id != task.id && rank(other) > rank(task))
     }
 
     /// Stores a network that a container needs before the dispatcher has reported it.

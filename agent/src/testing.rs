@@ -30,5 +30,6 @@ pub(crate) fn task() -> Task {
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        adopted: None,
     }
 }

@@ -1,11 +1,14 @@
 //! Ensures that images, external networks, external volumes and claimed data exist before containers are created or
 //! replaced.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
+use std::{future::Future, pin::Pin, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
-    spec::{ContainerSpec, Mount, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind, TaskImage},
+    spec::{
+        ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind, TaskImage,
+        TaskStatus, VolumeSpec,
+    },
 };
 use tokio::sync::mpsc::Sender;
 
@@ -19,6 +22,23 @@ pub struct RequiredImage<'a> {
     pub policy: PullPolicy,
     /// The registry credentials, in the format of Docker's `X-Registry-Auth` header.
     pub credentials: Option<&'a str>,
+}
+
+/// A container on this machine, whoever has created it.
+#[derive(Debug, Clone)]
+pub struct FoundContainer {
+    pub id: String,
+    pub name: String,
+    /// Without the contents of secrets.
+    pub spec: ContainerSpec,
+    /// What a task with this container would report.
+    pub status: TaskStatus,
+}
+
+impl FoundContainer {
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        self.spec.labels.get(key).map(String::as_str)
+    }
 }
 
 /// Finds and fetches images on the machine that the project is brought up from.
@@ -69,6 +89,22 @@ pub trait ImageSource: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns warnings about the settings that a container would ignore here, once the `planned` networks exist.
+    fn ignored_settings<'a>(
+        &'a self,
+        container: ContainerSpec,
+        planned: &'a [NetworkSpec],
+    ) -> Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>> {
+        let _ = (container, planned);
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// Returns warnings about the settings that a network would ignore.
+    fn ignored_network_settings(&self, network: &NetworkSpec) -> Vec<String> {
+        let _ = network;
+        Vec::new()
+    }
+
     /// On a single machine, gives up those paths among the mounts of an `up` that a user has deleted. Returns the notices.
     fn accept_deleted_paths<'a>(
         &'a self,
@@ -95,19 +131,25 @@ pub trait ImageSource: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
-    /// Returns how many networks each of a project's containers on this machine has, by id.
-    fn network_counts<'a>(
+    /// Returns the containers on this machine that have a project's label; `None` when they are not known.
+    fn containers<'a>(
         &'a self,
         project: &'a str,
-    ) -> Pin<Box<dyn Future<Output = BTreeMap<String, usize>> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Option<Vec<FoundContainer>>> + Send + 'a>> {
         let _ = project;
-        Box::pin(std::future::ready(BTreeMap::new()))
+        Box::pin(std::future::ready(None))
     }
 
     /// Whether this machine has a network, a volume or a container of that name; `None` when that is not known.
     fn has<'a>(&'a self, kind: ResourceKind, name: &'a str) -> Pin<Box<dyn Future<Output = Option<bool>> + Send + 'a>> {
         let _ = (kind, name);
         Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the definition of a volume that this machine has.
+    fn volume(&self, name: &str) -> Option<VolumeSpec> {
+        let _ = name;
+        None
     }
 
     /// Removes an image by name, if nothing uses it (`down --rmi`); returns whether it was removed.

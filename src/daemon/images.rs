@@ -1,7 +1,6 @@
 //! This machine's images, for the control plane.
 
 use std::{
-    collections::BTreeMap,
     future::Future,
     pin::Pin,
     sync::{Arc, OnceLock},
@@ -10,12 +9,12 @@ use std::{
 
 use hoist_engine::{ContainerListOptions, Engine};
 use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullOptions, Reference};
-use hoist_manager::control::{ImageSource, RequiredImage};
+use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label::PROJECT,
-    spec::{ContainerSpec, Mount, PlannedMounts, ProjectEvent, ResourceKind, TaskImage},
+    spec::{ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
@@ -158,6 +157,18 @@ impl ImageSource for LocalImages {
         self.engine.check_settings(container).map_err(|error| error.message())
     }
 
+    fn ignored_settings<'a>(
+        &'a self,
+        container: ContainerSpec,
+        planned: &'a [NetworkSpec],
+    ) -> Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>> {
+        Box::pin(self.engine.ignored_settings(container, planned))
+    }
+
+    fn ignored_network_settings(&self, network: &NetworkSpec) -> Vec<String> {
+        hoist_network::ignored_network_settings(network)
+    }
+
     fn accept_deleted_paths<'a>(
         &'a self,
         project: &'a str,
@@ -184,14 +195,29 @@ impl ImageSource for LocalImages {
         })
     }
 
-    fn network_counts<'a>(
+    fn containers<'a>(
         &'a self,
         project: &'a str,
-    ) -> Pin<Box<dyn Future<Output = BTreeMap<String, usize>> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Option<Vec<FoundContainer>>> + Send + 'a>> {
         Box::pin(async move {
             let options = ContainerListOptions { all: true, labels: vec![format!("{PROJECT}={project}")] };
-            let containers = self.engine.list(options).await.unwrap_or_default();
-            containers.iter().map(|container| (container.id.to_string(), container.spec.networks.len())).collect()
+            let found = self.engine.list(options).await.ok()?.into_iter().map(|container| FoundContainer {
+                status: hoist_cluster::status_of_container(&container),
+                id: container.id.to_string(),
+                name: container.name,
+                spec: container.spec,
+            });
+            Some(found.collect())
+        })
+    }
+
+    fn volume(&self, name: &str) -> Option<hoist_proto::spec::VolumeSpec> {
+        let volume = self.engine.volumes().inspect(name).ok()?;
+        Some(hoist_proto::spec::VolumeSpec {
+            name: volume.name,
+            driver: volume.driver,
+            driver_options: volume.options,
+            labels: volume.labels,
         })
     }
 

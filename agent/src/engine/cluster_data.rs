@@ -128,7 +128,8 @@ impl ClusterData for EngineMachine {
         let (service, hash) = (container.labels.get(TASK_SERVICE)?, container.labels.get(SPEC_HASH_LABEL)?);
         let known = self.inner.records.lock_state();
         let task = known.assigned.tasks.values().find(|task| {
-            task.name == container.name && task.service.as_str() == service && task.spec_hash.as_str() == hash
+            let has_definition = task.spec_hash.as_str() == hash || task.adopted.is_some();
+            task.name == container.name && task.service.as_str() == service && has_definition
         })?;
         // Only projects may name files: the definition of a job can come from a user without root.
         let sources = task.spec.file_sources.as_ref().filter(|_| task.project.is_some())?;

@@ -17,14 +17,16 @@ use crate::task::{ContainerStartError, Containers, ObservedContainer, PrepareErr
 impl Containers for EngineMachine {
     async fn find(&self, task: &Task, id: Option<&str>) -> Option<TaskContainer> {
         let engine = &self.inner.engine;
-        if let Some(id) = id
+        let take = |id: String| (!self.inner.records.is_adopted_from(task, &id)).then(|| self.watch(id, task));
+        if let Some(id) = id.or(task.adopted.as_deref())
             && let Ok(found) = engine.inspect(id).await
         {
-            return Some(self.watch(found.id.to_string(), task));
+            return take(found.id.to_string());
         }
+
         let found = engine.inspect(&task.name).await.ok()?;
         let ours = found.effective.labels.get(TASK_SERVICE).is_some_and(|service| *service == task.service.as_str());
-        ours.then(|| self.watch(found.id.to_string(), task))
+        ours.then(|| found.id.to_string()).and_then(take)
     }
 
     async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
@@ -85,12 +87,19 @@ impl Containers for EngineMachine {
     /// replaced.
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String> {
         // A project's volumes go to the trash; the engine would delete them for good.
-        let uses_trash = task.spec.remove_volumes && self.inner.engine.claimant(id).is_some();
+        let has_claimant = self.inner.engine.claimant(id).is_some();
+        let is_foreign = !has_claimant && task.adopted.as_deref() == Some(id);
+        let uses_trash = task.spec.remove_volumes && (has_claimant || is_foreign);
         let mut for_trash = Vec::new();
         match self.inner.engine.inspect(id).await {
             Ok(found) if uses_trash => for_trash = self.inner.handover.volumes_of(&found),
             Ok(found) if !task.spec.remove_volumes => self.inner.handover.save(task, &found).await,
             _ => {}
+        }
+
+        // The slot's data is in this container's volumes, not in those that an earlier container has claimed.
+        if is_foreign && !self.inner.handover.get(task).is_empty() {
+            self.give_up_anonymous_volumes(task).await;
         }
 
         if task.desired <= TaskState::Running
@@ -142,6 +151,10 @@ impl EngineMachine {
         let news = Arc::new(Notify::new());
         let mut watched = self.inner.watched.lock().unwrap_or_else(PoisonError::into_inner);
         watched.insert(id.clone(), Arc::downgrade(&news));
+        // An updater replaces a container with a copy of the same name.
+        if task.project.is_some() && task.desired <= TaskState::Running {
+            watched.insert(task.name.clone(), Arc::downgrade(&news));
+        }
         TaskContainer::new(id, news)
     }
 
@@ -152,7 +165,7 @@ impl EngineMachine {
             news.notify_one();
         }
         if is_gone {
-            watched.remove(id);
+            watched.retain(|key, news| key != id && news.strong_count() > 0);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hoist_proto::{label, spec::Task};
 
 pub(super) const SERVICE_NAME_LABEL: &str = "hoist.service.name";
-pub(super) const SPEC_HASH_LABEL: &str = "hoist.spec-hash";
+pub(super) const SPEC_HASH_LABEL: &str = label::SPEC_HASH;
 pub(super) const SWARM_TASK_LABEL: &str = "com.docker.swarm.task";
 
 /// Returns the id of the service and the slot for which a container with these labels was created.

@@ -78,6 +78,7 @@ use resources::NodeResources;
 use routes::NodeRoutes;
 use secrets::SealedFile;
 pub use start::AgentConfig;
+pub use status::status_of_container;
 
 /// How often to check whether a device was taken, so that the manager can be notified.
 const DEVICE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -107,7 +108,7 @@ struct EngineMachineInner {
     /// The agent's own directory.
     dir: PathBuf,
     program: script::OwnProgram,
-    /// Containers whose events tasks wait for, by id.
+    /// Containers whose events tasks wait for, by id; those of projects also by name.
     watched: Mutex<HashMap<String, Weak<Notify>>>,
     usage: UsageByTask,
     handover: VolumeHandover,
@@ -198,6 +199,9 @@ impl EngineMachine {
             self.inner.routes.note_container_event(&event.actor.id, &event.actor.attributes);
             let is_gone = event.action == "destroy";
             self.wake(&event.actor.id, is_gone);
+            if let Some(name) = event.actor.attributes.get("name").filter(|_| event.action == "start") {
+                self.wake(name, false);
+            }
             if is_gone {
                 self.inner.usage.forget(&event.actor.id);
                 self.inner.resources.on_container_removed().await;
@@ -382,7 +386,14 @@ impl Machine for EngineMachine {
 
     async fn drop_resources(&self, networks: Vec<ClusterNetwork>, volumes: Vec<ClusterVolume>) {
         for network in networks {
-            self.inner.resources.drop_network(network).await;
+            let has_name = |other: &ClusterNetwork| other.spec.name == network.spec.name;
+            let is_replaced = self.inner.records.lock_state().assigned.networks.values().any(has_name);
+            self.inner.resources.drop_network(network, is_replaced).await;
+        }
+
+        // On one machine, the next `down` finds a network that was in use. Until then, another tool may need it.
+        if self.inner.records.data_path().is_none() {
+            self.inner.resources.cancel_removals().await;
         }
         self.drop_volumes(volumes).await;
     }

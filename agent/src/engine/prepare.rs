@@ -114,6 +114,12 @@ impl EngineMachine {
     /// Returns the task's container if it exists. Removes an outdated one of the same service or project.
     async fn present(&self, task: &Task) -> Result<Option<String>, String> {
         let engine = &self.inner.engine;
+        if let Some(id) = &task.adopted
+            && engine.inspect(id).await.is_ok()
+        {
+            return Ok(Some(id.clone()));
+        }
+
         let name = &task.name;
         let found = match engine.inspect(name).await {
             Ok(found) if found.name == *name => found,

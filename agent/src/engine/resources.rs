@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 use hoist_engine::{Engine, ErrorKind};
 use hoist_network::{Network, Overlay, Subnet};
 use hoist_proto::{
+    config_hash,
     id::{NetworkId, NodeId},
     label::{CONFIG_HASH, PROJECT},
     spec::{
@@ -70,7 +71,7 @@ impl NodeResources {
             let freed = self.inner.freed.notified();
             let holder = {
                 let mut pending = self.inner.making.lock().await;
-                pending.networks.remove(&record.id);
+                pending.networks.retain(|_, other| other.spec.name != *name);
                 match self.try_network(record, data_path, own).await? {
                     EnsureNetworkOutcome::There => return Ok(false),
                     EnsureNetworkOutcome::Made => return Ok(true),
@@ -109,9 +110,7 @@ impl NodeResources {
                 ));
             }
             (Some(there), false)
-                if label(CONFIG_HASH).as_ref() == record.spec.labels.get(CONFIG_HASH)
-                    && there.overlay == overlay
-                    && has_gateway(there, record, own) =>
+                if has_definition(there, record) && there.overlay == overlay && has_gateway(there, record, own) =>
             {
                 // After a boot, the links that the network needs may have appeared later than the daemon.
                 return match networks.retry_create(name).await {
@@ -198,11 +197,15 @@ impl NodeResources {
         made.await.unwrap_or_else(|_| Err("creating the volume was interrupted".into()))
     }
 
-    /// Removes a network whose record is gone: at once, or when the last container has left it.
-    pub(super) async fn drop_network(&self, record: ClusterNetwork) {
-        if record.external {
+    /// Removes a network whose record is gone: at once, or when the last container has left it. `is_replaced` means
+    /// that another record has its name.
+    pub(super) async fn drop_network(&self, record: ClusterNetwork, is_replaced: bool) {
+        // Another tool may have created it from the new definition already. If not, `ensure_network` replaces it.
+        let there = self.inner.engine.networks().inspect(&record.spec.name).await;
+        if record.external || is_replaced && there.is_ok_and(|there| is_from_other_tool(&there)) {
             return;
         }
+
         let mut pending = self.inner.making.lock().await;
         self.inner.progress.publish_resource_state(&format!("Network {}", record.spec.name), "Removing", None);
         self.try_drop_network(&mut pending, record, true).await;
@@ -215,7 +218,7 @@ impl NodeResources {
         let there = networks.inspect(&name).await;
         let ours = there.as_ref().is_ok_and(|there| {
             there.spec.labels.get(PROJECT) == record.project.as_ref()
-                && there.spec.labels.get(CONFIG_HASH) == record.spec.labels.get(CONFIG_HASH)
+                && (is_from_other_tool(there) || has_definition(there, &record))
                 && there.spec.config_from == record.spec.config_from
                 && there.overlay.map(|overlay| overlay.vni) == record.allocation.as_ref().map(|given| given.vni)
         });
@@ -261,6 +264,11 @@ impl NodeResources {
         self.inner.progress.publish_resource_state(&resource, state, why);
     }
 
+    /// Gives up the pending removals, except those of a former cluster's networks.
+    pub(super) async fn cancel_removals(&self) {
+        self.inner.making.lock().await.networks.retain(|_, record| record.allocation.is_some());
+    }
+
     /// Retries the pending removals after a container was removed.
     pub(super) async fn on_container_removed(&self) {
         let mut pending = self.inner.making.lock().await;
@@ -283,6 +291,19 @@ enum EnsureNetworkOutcome {
     Made,
     /// An older network of the same name is still in use; contains the reason.
     Held(String),
+}
+
+/// Returns whether a tool such as Docker Compose has created the network for a project.
+fn is_from_other_tool(there: &Network) -> bool {
+    there.spec.labels.contains_key(PROJECT) && config_hash::is_foreign(&there.spec.labels)
+}
+
+/// Returns whether a network is as its record defines it. That of another tool is, unless their digests say otherwise.
+fn has_definition(there: &Network, record: &ClusterNetwork) -> bool {
+    let digest = there.spec.labels.get(CONFIG_HASH);
+    let is_comparable = digest.is_some() && !config_hash::is_legacy(&record.spec.labels);
+
+    digest == record.spec.labels.get(CONFIG_HASH) || !is_comparable && is_from_other_tool(there)
 }
 
 /// Returns whether a network has the node's address on the routing mesh. A machine that has left and joined again at once may

@@ -74,7 +74,8 @@ impl EngineMachine {
             let Ok(container) = self.inner.engine.inspect(&task.name).await else { continue };
             let label = |key: &str| container.spec.labels.get(key).map(String::as_str);
             if label(TASK_SERVICE) == Some(task.service.as_str())
-                && label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str())
+                && (label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str())
+                    || task.adopted.as_deref() == Some(container.id.as_str()))
                 && let Err(error) = self.restore_secrets_of(container.id.as_str(), &task)
             {
                 // The secrets are retried once a manager has sent its assignments.

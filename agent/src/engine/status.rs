@@ -10,6 +10,16 @@ use hoist_proto::{
 
 use super::labels::SWARM_TASK_LABEL;
 
+/// Returns the status with which a task adopts a container. One that has never run counts as stopped.
+pub fn status_of_container(container: &Container) -> TaskStatus {
+    let never_started = TaskStatus { state: TaskState::Shutdown, message: "created".into(), ..TaskStatus::default() };
+    let mut status = from_container(container, &never_started);
+
+    status.at = container.state.started_at.unwrap_or(container.created);
+    status.running_since = container.state.started_at.filter(|_| status.is_serving());
+    status
+}
+
 /// Returns the status of a task with this container; keeps previous values that the container does not determine.
 pub(super) fn from_container(container: &Container, before: &TaskStatus) -> TaskStatus {
     let state = &container.state;

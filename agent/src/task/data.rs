@@ -51,7 +51,11 @@ impl TaskDriver {
 
     fn role_of(&self, writer: &OtherWriter, task: &Task) -> WriterRole {
         let known = self.worker.inner.records.lock_state();
-        let candidates = known.assigned.tasks.values().filter(|other| other.service == writer.claimant.service);
+        let candidates = known
+            .assigned
+            .tasks
+            .values()
+            .filter(|other| other.service == writer.claimant.service || other.adopted.is_some());
         let mut desired_states = Vec::new();
         for other in candidates {
             let status = self.worker.reports().get(&other.id).unwrap_or_else(|| other.status.clone());

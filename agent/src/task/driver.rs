@@ -347,7 +347,6 @@ impl TaskDriver {
             None => None,
         };
         let Some(ObservedContainer { status: mut now, unhealthy: why, .. }) = seen else {
-            self.container = None;
             self.fail(TaskState::Failed, "has ended", "its container was removed".into());
             return NextStep::Again;
         };
@@ -369,7 +368,7 @@ impl TaskDriver {
         if is_unhealthy {
             now.error = Some(why.clone());
         }
-        if is_unhealthy && is_replaced(task) {
+        if is_unhealthy && is_replaced(task, &self.status) {
             // Report this at once, but report the final state only when the container is gone, so that the next task
             // does not find it.
             now.message = "unhealthy, being replaced".into();
@@ -399,19 +398,39 @@ impl TaskDriver {
 
     async fn look_again(&mut self, task: &Task) -> NextStep {
         let Some(container) = &self.container else { return NextStep::Wait };
-        if let Some(seen) = self.machine().look(&container.id, &self.status).await
-            && seen.is_up
-            && task.desired == TaskState::Running
-        {
+        let Some(seen) = self.machine().look(&container.id, &self.status).await else {
+            return self.follow_copy(task).await;
+        };
+
+        if seen.is_up && task.desired == TaskState::Running {
             self.set(TaskStatus { hook_error: None, ..seen.status });
         }
         NextStep::Wait
     }
 
-    async fn shut_down(&mut self, task: &Task) -> NextStep {
-        if self.container.is_none() {
-            self.container = self.machine().find(task, self.status.container_id.as_deref()).await;
+    /// Goes on with the copy that an updater has made of a project's container, with its name and labels.
+    async fn follow_copy(&mut self, task: &Task) -> NextStep {
+        if task.project.is_none() || self.worker.is_superseded(task) {
+            return NextStep::Wait;
         }
+        let Some(copy) = self.find_container(task).await else { return NextStep::Wait };
+
+        let earlier = self.container.replace(copy).map(|container| container.id);
+        if earlier.as_ref() == self.container.as_ref().map(|container| &container.id) {
+            return NextStep::Wait;
+        }
+        tracing::info!(container = task.name, "another tool has recreated a task's container");
+        NextStep::Again
+    }
+
+    /// Looks for the task's container anew: another tool may have replaced it, or another task adopted it.
+    async fn find_container(&self, task: &Task) -> Option<TaskContainer> {
+        let known = self.container.as_ref().map(|container| container.id.as_str());
+        self.machine().find(task, known.or(self.status.container_id.as_deref())).await
+    }
+
+    async fn shut_down(&mut self, task: &Task) -> NextStep {
+        self.container = self.find_container(task).await;
         // If the container exited on its own while the node was away, report that result.
         if let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running)
             && let Some(ObservedContainer { status, .. }) = self.machine().look(&container.id, &self.status).await
@@ -442,9 +461,7 @@ impl TaskDriver {
         if self.status.state == TaskState::Remove {
             return NextStep::Wait;
         }
-        if self.container.is_none() {
-            self.container = self.machine().find(task, self.status.container_id.as_deref()).await;
-        }
+        self.container = self.find_container(task).await;
         self.drain(task).await;
         if let Some(container) = &self.container {
             if let Err(error) = self.machine().stop(&container.id, task).await {
@@ -566,12 +583,14 @@ async fn news(container: Option<&TaskContainer>) {
 
 /// Returns whether an unhealthy task is replaced by a new one. Compose leaves such a container alone, so a project's
 /// file must opt in with `deploy.restart_policy`.
-fn is_replaced(task: &Task) -> bool {
+fn is_replaced(task: &Task, before: &TaskStatus) -> bool {
     // A ready probe only takes traffic away.
     if task.spec.container.probes.as_ref().is_some_and(|probes| probes.ready.is_some()) {
         return false;
     }
     match &task.spec.restart {
+        // It may only be slow to start, also after a restart.
+        Some(policy) if policy.follows_compose && !before.is_serving() => false,
         Some(policy) => policy.condition != RestartCondition::None,
         None => task.project.is_none() || task.spec.replace_unhealthy,
     }

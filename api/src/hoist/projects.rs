@@ -14,7 +14,7 @@ use axum::{
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use hoist_image::Reference;
-use hoist_manager::control::{ControlError, EventStream};
+use hoist_manager::control::{ControlApi, ControlError, EventStream};
 use hoist_proto::spec::{
     DownOptions, Plan, ProjectDetail, ProjectEvent, ProjectSummary, RevisionSummary, RmOptions, RollbackOptions,
     ScaleOptions, SentFiles, StartOptions, StopOptions, Task, TaskExplanation, UpRequest,
@@ -72,13 +72,15 @@ impl From<ControlError> for ApiError {
 pub async fn list(With(state): With<ApiState>) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
     let mut projects = state.control()?.projects();
     if !state.member.is_active() {
-        // The tasks of a stopped service do not show that its containers were started by hand.
-        let mut counts = containers::count_states(&state).await?;
+        // Tasks do not show what users and other tools have done with the containers.
+        let mut found = containers::summaries(&state).await?;
         for project in &mut projects {
-            if let Some(states) = counts.remove(&project.name) {
-                project.states = states;
+            if let Some(summary) = found.remove(&project.name) {
+                project.states = summary.states;
             }
         }
+        projects.extend(found.into_values());
+        projects.sort_by(|a, b| a.name.cmp(&b.name));
     }
     Ok(Json(projects))
 }
@@ -118,11 +120,33 @@ pub async fn plan(
 pub async fn up(
     With(state): With<ApiState>,
     Path(name): Path<String>,
+    params: QueryParams,
     headers: HeaderMap,
     NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Response, ApiError> {
     request.passed_by = origin_node(&headers);
-    Ok(lines(&state, state.control()?.up(&name, request)))
+    Ok(progress(&state, &params, control(&state, &params)?.up(&name, request)))
+}
+
+/// Returns whether the whole command ends when its client disconnects.
+fn is_interruptible(state: &ApiState, params: &QueryParams) -> bool {
+    params.flag("interruptible") && !state.member.is_active()
+}
+
+fn control(state: &ApiState, params: &QueryParams) -> Result<ControlApi, ApiError> {
+    Ok(state.control()?.interruptible(is_interruptible(state, params)))
+}
+
+/// Like [`lines`], for a command that may be interruptible.
+fn progress(
+    state: &ApiState,
+    params: &QueryParams,
+    events: impl Stream<Item = ProjectEvent> + Send + 'static,
+) -> Response {
+    match is_interruptible(state, params) {
+        true => stream_response(state, with_keepalive_every(INTERRUPTION_CHECK_INTERVAL, encoded(events))),
+        false => lines(state, events),
+    }
 }
 
 /// `POST /hoist/v1/projects/{name}/publish-ports`: opens the ports that an `up` has withheld.
@@ -131,7 +155,7 @@ pub async fn publish_ports(With(state): With<ApiState>, Path(name): Path<String>
 }
 
 /// Sends the progress of a request that removes services, and gives up their anonymous volumes before it ends. This goes on
-/// if the client disconnects, unless it deletes volumes and has said that it is `interruptible`.
+/// if the client disconnects, unless it has said that it is `interruptible`; in a cluster, that only keeps the volumes.
 fn follow_removal(
     state: &ApiState,
     removal: ServiceRemoval,
@@ -140,7 +164,7 @@ fn follow_removal(
 ) -> Response {
     let (sender, receiver) = tokio::sync::mpsc::channel(1);
     let releasing = state.clone();
-    let is_interruptible = removal.deletes && params.flag("interruptible");
+    let is_interruptible = is_interruptible(state, params) || removal.deletes && params.flag("interruptible");
 
     let forward = async move {
         loop {
@@ -228,7 +252,7 @@ pub async fn down(
 ) -> Result<Response, ApiError> {
     let removal =
         ServiceRemoval { project: name.clone(), services: options.services.clone(), deletes: options.volumes };
-    let events = state.control()?.down(&name, options);
+    let events = control(&state, &params)?.down(&name, options);
     Ok(follow_removal(&state, removal, &params, events))
 }
 
@@ -236,19 +260,21 @@ pub async fn down(
 pub async fn stop(
     With(state): With<ApiState>,
     Path(name): Path<String>,
+    params: QueryParams,
     OptionalBody(options): OptionalBody<StopOptions>,
 ) -> Result<Response, ApiError> {
-    Ok(lines(&state, state.control()?.stop(&name, options)))
+    Ok(progress(&state, &params, control(&state, &params)?.stop(&name, options)))
 }
 
 /// `POST /hoist/v1/projects/{name}/start`.
 pub async fn start(
     With(state): With<ApiState>,
     Path(name): Path<String>,
+    params: QueryParams,
     OptionalBody(options): OptionalBody<StartOptions>,
 ) -> Result<Response, ApiError> {
     let notices = deleted_paths::accept_for_start(&state, &name).await;
-    Ok(lines(&state, notices.chain(state.control()?.start(&name, options))))
+    Ok(progress(&state, &params, notices.chain(control(&state, &params)?.start(&name, options))))
 }
 
 /// `POST /hoist/v1/projects/{name}/scale`.
@@ -269,7 +295,7 @@ pub async fn rm(
 ) -> Result<Response, ApiError> {
     let removal =
         ServiceRemoval { project: name.clone(), services: options.services.clone(), deletes: options.volumes };
-    let events = state.control()?.rm(&name, options);
+    let events = control(&state, &params)?.rm(&name, options);
     Ok(follow_removal(&state, removal, &params, events))
 }
 

@@ -235,6 +235,7 @@ fn restart(policy: dto::RestartPolicy, job: bool) -> Result<ServiceRestart, ApiE
         delay: span("RestartPolicy.Delay", policy.delay)?.unwrap_or(default.delay),
         max_attempts: policy.max_attempts.filter(|most| *most > 0).map(|most| u32::try_from(most).unwrap_or(u32::MAX)),
         window: span("RestartPolicy.Window", policy.window)?.unwrap_or(default.window),
+        follows_compose: false,
     })
 }
 

@@ -56,9 +56,9 @@ pub(super) fn endpoint_mode(service: &Service, problems: &mut ConversionErrors) 
 pub(super) fn restart(service: &Service, problems: &mut ConversionErrors) -> Option<ServiceRestart> {
     let policy = service.deploy.as_ref()?.restart_policy.as_ref()?;
     let condition = match policy.condition.as_deref() {
-        None | Some("any") => RestartCondition::Any,
+        None | Some("any" | "always" | "unless-stopped") => RestartCondition::Any,
         Some("on-failure") => RestartCondition::OnFailure,
-        Some("none") => RestartCondition::None,
+        Some("none" | "no") => RestartCondition::None,
         Some(other) => {
             problems.add(
                 &service.name,
@@ -73,6 +73,7 @@ pub(super) fn restart(service: &Service, problems: &mut ConversionErrors) -> Opt
         delay: policy.delay.map_or(default.delay, model::Duration::as_std),
         max_attempts: policy.max_attempts.map(|most| u32::try_from(most).unwrap_or(u32::MAX)),
         window: policy.window.map_or(default.window, model::Duration::as_std),
+        follows_compose: false,
     })
 }
 

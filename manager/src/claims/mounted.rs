@@ -125,8 +125,9 @@ pub(crate) fn writes_alone(tables: &Tables, service: &Service, task: &Task) -> O
     let has_second_writer = |data: &WrittenData| {
         on_source(tables, &data.source).iter().any(|other| {
             let owner = &other.claim.owner;
-            let is_sibling =
-                owner.service_name == service.spec.name && owner.slot != task.slot && owner.slot <= replicas;
+            let is_sibling = owner.service_name == service.spec.name
+                && owner.slot != task.slot
+                && service.spec.has_slot(owner.slot, replicas);
             is_sibling && (data.is_shared || other.node == record.node)
         })
     };

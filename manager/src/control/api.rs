@@ -20,6 +20,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct ControlApi {
     pub(crate) inner: Arc<ControlApiInner>,
+    pub(super) is_interruptible: bool,
 }
 
 pub(crate) struct ControlApiInner {
@@ -28,6 +29,7 @@ pub(crate) struct ControlApiInner {
     pub(crate) routes: RouteHub,
     pub(crate) deletions: DeletionOrders,
     pub(super) backups: BackupBoard,
+    pub(super) starts: super::operations::RunningStarts,
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
@@ -57,12 +59,19 @@ impl ControlApi {
             routes: RouteHub::default(),
             deletions: DeletionOrders::default(),
             backups: BackupBoard::default(),
+            starts: Default::default(),
             node,
             images,
             requests: TaskTracker::new(),
             cancel,
         };
-        Self { inner: Arc::new(inner) }
+        Self { inner: Arc::new(inner), is_interruptible: false }
+    }
+
+    /// Chooses whether a change to a project on one machine ends when its events are dropped.
+    #[must_use]
+    pub fn interruptible(self, is_interruptible: bool) -> Self {
+        Self { is_interruptible, ..self }
     }
 
     /// Returns the index of the last log entry that this manager has applied.

@@ -4,6 +4,7 @@
 //! difference from the current state is planned by a pure function, whose result can be printed; it is written in one
 //! transaction, and watched until it has succeeded or failed.
 
+mod adoption;
 mod api;
 mod automatic;
 mod backups;
@@ -32,6 +33,7 @@ mod replacement_check;
 mod routes;
 mod services;
 mod sessions;
+mod standalone;
 mod volumes;
 mod watch;
 
@@ -47,7 +49,7 @@ pub use limits::MAX_CLUSTER_TASKS;
 pub use services::{RegistryAuthFrom, ServiceChange};
 
 pub use crate::{
-    images::{ImageSource, NoImages, RequiredImage},
+    images::{FoundContainer, ImageSource, NoImages, RequiredImage},
     jobs::MAX_TASKS_PER_JOB,
 };
 

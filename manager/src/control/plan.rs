@@ -3,8 +3,10 @@
 
 mod conflicts;
 mod containers;
+mod existing;
 mod files;
 mod networks;
+mod recreation;
 mod revision;
 mod sent_files;
 mod service;
@@ -14,16 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_convert::{DesiredProject, pre_start};
 use hoist_proto::{
-    id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
+    id::{ConfigId, NodeId, SecretId, ServiceId, TaskId, VolumeId},
     spec::{
         ClusterNetwork, ClusterVolume, Config, Plan, PlanAction, PlanStep, ProjectInputs, ResourceKind, Secret,
-        SentFiles, Service, ServiceSpec, Task, TaskImage, TaskState, UpOptions,
+        SentFiles, Service, ServiceSpec, Task, TaskImage, TaskState, UpOptions, VolumeSpec,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use super::{ControlError, data_notices};
-use crate::{placement, routes};
+use super::{ControlError, FoundContainer, data_notices};
+use crate::{marks::OUTDATED_SPEC_HASH, placement, routes, tasks};
 
 pub(crate) use revision::plan as plan_rollback;
 
@@ -38,6 +40,12 @@ pub(crate) struct PlanWrites {
     pub(crate) services: Vec<Service>,
     /// Tasks that have ended and whose slots are to be filled again.
     pub(crate) end: Vec<TaskId>,
+    /// Tasks whose containers stay, although their services change.
+    pub(crate) keep: Vec<TaskId>,
+    /// Tasks whose containers are replaced, although their services do not change.
+    pub(crate) outdated: Vec<TaskId>,
+    /// Tasks that do not restart, although a dependency with `restart: true` is recreated.
+    pub(crate) undisturbed: Vec<TaskId>,
     pub(crate) unused_secrets: Vec<SecretId>,
     pub(crate) unused_configs: Vec<ConfigId>,
 }
@@ -50,6 +58,8 @@ pub(crate) struct PreparedPlan {
     /// The services that are started, in order; `removed` has those that are removed.
     pub(crate) services: Vec<ServiceId>,
     pub(crate) removed: Vec<ServiceId>,
+    /// The volumes that must be deleted first, each with the keys of the services that mount it.
+    pub(crate) outdated_volumes: BTreeMap<VolumeId, Vec<String>>,
 }
 
 /// Facts that planning needs besides the records.
@@ -68,14 +78,18 @@ pub(crate) struct PlanningFacts {
     pub(crate) sent_files: Option<BTreeMap<String, SentFiles>>,
     /// Where these images are, by name. A plan that is only shown may lack them.
     pub(crate) file_images: BTreeMap<String, TaskImage>,
+    /// The project's volumes as this node has them, by name. Another tool may have recreated them.
+    pub(crate) volumes: BTreeMap<String, VolumeSpec>,
     /// The inputs with which the client read the compose files.
     pub(crate) inputs: Option<ProjectInputs>,
     /// The paths of the secrets and configs whose files this node has, by reference (`secret:KEY`, `config:KEY`).
     pub(crate) file_sources: BTreeMap<String, String>,
     /// The networks, volumes and named containers that this node does not have; `None` if that could not be determined.
     pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
-    /// How many networks each of the project's containers on this node has, by id.
-    pub(crate) network_counts: BTreeMap<String, usize>,
+    /// The project's containers on this node, by id.
+    pub(crate) containers: BTreeMap<String, FoundContainer>,
+    /// The settings of the file that have no effect here.
+    pub(crate) ignored: Vec<String>,
 }
 
 impl PlanningFacts {
@@ -84,7 +98,11 @@ impl PlanningFacts {
         self.missing.is_some()
             && task.node == self.node
             && task.status.state.is_final()
-            && task.status.container_id.as_ref().is_none_or(|id| !self.network_counts.contains_key(id))
+            && self.container_of(task).is_none()
+    }
+
+    fn container_of(&self, task: &Task) -> Option<&FoundContainer> {
+        self.containers.get(task.status.container_id.as_ref()?)
     }
 
     /// Returns whether the node that received the request is known to lack the object.
@@ -133,15 +151,45 @@ pub(crate) fn plan(
 ) -> Result<PreparedPlan, ControlError> {
     let mut planner = ProjectPlanner { tables, desired, options, known, planned: PreparedPlan::default() };
     planner.planned.plan.project.clone_from(&desired.project);
+    planner.planned.plan.warnings.extend(known.ignored.iter().cloned());
     conflicts::check(&planner)?;
     let networks = networks::plan(&mut planner)?;
     let volumes = volumes::plan(&mut planner)?;
     let files = files::plan(&mut planner)?;
     service::plan(&mut planner, &networks, &volumes, &files)?;
+    restarting_dependents(&mut planner);
     orphans(&mut planner);
     files::unused(&mut planner);
     planner.planned.check(tables)?;
     Ok(planner.planned)
+}
+
+/// On one machine, makes the restart of dependents that were not selected a part of the command. Orphans and containers
+/// that have ended are left alone.
+fn restarting_dependents(planner: &mut ProjectPlanner<'_>) {
+    let tables = planner.tables;
+    let is_recreated = |service: &&Service| {
+        tables.services().get(&service.id).is_some_and(|there| there.spec_hash != service.spec_hash)
+    };
+    let recreated: BTreeSet<String> =
+        planner.planned.writes.services.iter().filter(is_recreated).map(|service| service.spec.name.clone()).collect();
+
+    for service in tables.services().by(RecordIndex::Project, &planner.desired.project) {
+        let restarts = service.spec.depends_on.iter().any(|on| on.restart && recreated.contains(&on.service));
+        if !restarts
+            || !tasks::is_on_one_machine(tables, &service.spec)
+            || planner.planned.services.contains(&service.id)
+        {
+            continue;
+        }
+
+        let is_in_file = planner.desired.known.iter().any(|name| name == tasks::short_name(service));
+        let wanted = tables.tasks_of(&service.id).filter(|task| task.desired == TaskState::Running);
+        let (running, others): (Vec<_>, Vec<_>) =
+            wanted.partition(|task| is_in_file && task.status.state == TaskState::Running);
+        planner.planned.services.extend(running.first().map(|task| task.service.clone()));
+        planner.planned.writes.undisturbed.extend(others.iter().map(|task| task.id.clone()));
+    }
 }
 
 /// Removes the project's services that are no longer in its file, or warns about them.
@@ -231,6 +279,15 @@ impl PlanWrites {
         self.services.into_iter().try_for_each(|service| tx.put(service))?;
         for task in &self.end {
             tx.modify::<Task>(task, |task| task.desired = TaskState::Shutdown)?;
+        }
+        self.keep.iter().try_for_each(|task| tasks::keep_container(tx, task))?;
+        for id in &self.undisturbed {
+            let service = tx.get::<Task>(id).and_then(|task| tx.services().get(&task.service));
+            let with = service.map(|service| tasks::started_with(tx, service)).unwrap_or_default();
+            tx.modify::<Task>(id, |task| task.started_with = with)?;
+        }
+        for task in &self.outdated {
+            tx.modify::<Task>(task, |task| task.spec_hash = OUTDATED_SPEC_HASH.into())?;
         }
         self.unused_secrets.iter().try_for_each(|id| tx.remove::<Secret>(id))?;
         self.unused_configs.iter().try_for_each(|id| tx.remove::<Config>(id))

@@ -32,7 +32,8 @@ use crate::ProgressEvent;
 pub(crate) use label::label;
 use order::StartOrder;
 pub(crate) use outcome::{
-    OperationProgress, all_containers_gone, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach,
+    OperationProgress, all_accepted, all_containers_gone, all_gone, all_published, all_stopped, all_up, is_stuck,
+    out_of_reach,
 };
 use removals::RemovalOutcome;
 pub(crate) use removals::RemovalReports;

@@ -191,6 +191,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        adopted: None,
     })
 }
 

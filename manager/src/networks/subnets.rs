@@ -57,10 +57,7 @@ pub(crate) fn plan(
         let family = if v6 { "IPv6" } else { "IPv4" };
         let given = given(spec, v6)?;
         let pool = match (enabled, given) {
-            (false, Some((_, subnet))) => {
-                return Err(format!("subnet {subnet} is given, but {family} is not enabled"));
-            }
-            (false, None) => continue,
+            (false, _) => continue,
             (true, Some((pool, subnet))) if !subnet.addr().is_unspecified() => {
                 if let Some((other, name)) = taken.iter().find(|(other, _)| overlap(subnet, *other)) {
                     return Err(format!("subnet {subnet} overlaps with {other} of {name}"));

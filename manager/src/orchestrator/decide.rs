@@ -24,6 +24,20 @@ pub(crate) struct ReconcileContext<'a> {
     pub(crate) decision: ReconcileDecision,
 }
 
+impl ReconcileContext<'_> {
+    /// Returns whether a service's containers have to wait until others have ended.
+    pub(crate) fn stops_later(&mut self, service: &Service) -> bool {
+        let first = tasks::stops_after(self.tables, service);
+        self.decision.awaits.extend(first.map(|other| other.id.clone()));
+        first.is_some()
+    }
+
+    /// Like [`Self::stops_later`], for containers that are replaced or restarted.
+    pub(crate) fn replaces_later(&mut self, service: &Service) -> bool {
+        tasks::is_ending(self.tables, service) && self.stops_later(service)
+    }
+}
+
 /// Decides the reconciliation steps for one service.
 pub(crate) fn decide(
     tables: &Tables,
@@ -58,14 +72,14 @@ pub(crate) fn decide(
 /// Removes everything: containers, then records, then the service itself.
 fn remove(context: &mut ReconcileContext<'_>, service: &Service) {
     let tables = context.tables;
+    if context.stops_later(service) {
+        return;
+    }
     if tables.tasks_of(&service.id).next().is_none() {
         context
             .decision
             .steps
             .push(ReconcileStep::RemoveService { service: service.id.clone(), name: service.spec.name.clone() });
-        return;
-    }
-    if tasks::stops_after_others(tables, service) {
         return;
     }
     for task in tables.tasks_of(&service.id) {
@@ -76,7 +90,7 @@ fn remove(context: &mut ReconcileContext<'_>, service: &Service) {
 }
 
 fn stop(context: &mut ReconcileContext<'_>, service: &Service) {
-    if tasks::stops_after_others(context.tables, service) {
+    if context.stops_later(service) {
         return;
     }
     for task in context.tables.tasks_of(&service.id) {
@@ -93,6 +107,7 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
     }
     let (tables, now) = (context.tables, context.now);
     let mut may_start = None;
+    let mut awaited = None;
     let touched: Vec<TaskId> = context
         .decision
         .steps
@@ -108,7 +123,11 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
             *decision_wake = Some(decision_wake.map_or(at, |wake| wake.min(at)));
             return false;
         }
-        *may_start.get_or_insert_with(|| tasks::may_start(tables, service))
+        *may_start.get_or_insert_with(|| {
+            let has_dependencies = tasks::may_start(tables, service);
+            awaited = has_dependencies.then(|| tasks::starts_after_others(tables, service)).flatten();
+            has_dependencies && awaited.is_none()
+        })
     };
     let mut wake = context.decision.wake;
     let mut started = Vec::new();
@@ -136,6 +155,7 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
     }
     context.decision.steps.extend(started);
     context.decision.wake = wake;
+    context.decision.awaits.extend(awaited.map(|other| other.id.clone()));
 }
 
 /// Whether the task has run to its end and should stay ended, whatever happens to its node.

@@ -42,6 +42,8 @@ struct OrchestratorState {
     alarms: BTreeMap<ServiceId, Timestamp>,
     /// Services for which it matters whether a waiting task gets a node.
     await_placement: BTreeSet<ServiceId>,
+    /// The services that wait for this one to end or start. They are checked at its next change.
+    waiting: BTreeMap<ServiceId, BTreeSet<ServiceId>>,
 }
 
 impl OrchestratorState {
@@ -91,6 +93,8 @@ impl DirtyServices {
                 }
             } else if let Some((before, after)) = event.of::<Service>() {
                 self.unused = true;
+                // This may change whether another service ends.
+                self.services.extend(std::mem::take(&mut memory.waiting).into_values().flatten());
                 if let Some(service) = before {
                     memory.forget(service);
                     self.dependencies(tables, service);
@@ -115,8 +119,9 @@ impl DirtyServices {
     }
 
     /// Marks a service, those that depend on it, and those that it depends on (they stop after it).
-    fn service(&mut self, memory: &OrchestratorState, tables: &Tables, id: &ServiceId, name: &str) {
+    fn service(&mut self, memory: &mut OrchestratorState, tables: &Tables, id: &ServiceId, name: &str) {
         self.services.insert(id.clone());
+        self.services.extend(memory.waiting.remove(id).unwrap_or_default());
         self.services.extend(memory.dependents.get(name).into_iter().flatten().cloned());
         if let Some(service) = tables.services().get(id) {
             self.dependencies(tables, service);
@@ -274,7 +279,7 @@ async fn pass(
                     step.write(tx)?;
                     left -= 1;
                 }
-                alarms.push((service.id.clone(), decision.wake, decision.awaits_placement));
+                alarms.push((service.id.clone(), decision.wake, decision.awaits_placement, decision.awaits));
             }
             if dirty.unused {
                 for step in unused(tx) {
@@ -299,7 +304,10 @@ async fn pass(
         memory.alarms.remove(id);
         memory.await_placement.remove(id);
     }
-    for (id, at, awaits_placement) in alarms {
+    for (id, at, awaits_placement, awaits) in alarms {
+        for first in awaits {
+            memory.waiting.entry(first).or_default().insert(id.clone());
+        }
         memory.alarms.extend(at.map(|at| (id.clone(), at)));
         memory.await_placement.extend(awaits_placement.then_some(id));
     }

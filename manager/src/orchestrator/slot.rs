@@ -69,12 +69,14 @@ fn oldest_first(slot: &mut ServiceSlot) {
 /// Returns the slots of a replicated service: those that have tasks, and as many of the empty ones as one pass fills.
 /// Later passes fill the others.
 pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> Vec<ServiceSlot> {
-    let empty = |number| ServiceSlot { number, node: None, wanted: number <= replicas, tasks: Vec::new() };
+    let empty =
+        |number| ServiceSlot { number, node: None, wanted: service.spec.has_slot(number, replicas), tasks: Vec::new() };
     let mut slots: BTreeMap<u32, ServiceSlot> = BTreeMap::new();
     for task in tables.tasks_of(&service.id) {
         slots.entry(task.slot).or_insert_with(|| empty(task.slot)).tasks.push(task.clone());
     }
-    let free = (1..=replicas).filter(|number| !slots.contains_key(number)).take(MAX_STEPS_PER_TRANSACTION + 1);
+    let free =
+        service.spec.slots(replicas).filter(|number| !slots.contains_key(number)).take(MAX_STEPS_PER_TRANSACTION + 1);
     let free: Vec<ServiceSlot> = free.map(empty).collect();
     slots.extend(free.into_iter().map(|slot| (slot.number, slot)));
     let mut slots: Vec<ServiceSlot> = slots.into_values().collect();

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use hoist_proto::{
     clock::Timestamp,
     id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, VolumeId},
-    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Service, Task, TaskState},
+    spec::{
+        ClusterNetwork, ClusterVolume, Config, DependencyCondition, Secret, Service, ServiceDependency,
+        ServiceLifecycle, Task, TaskState,
+    },
 };
 use hoist_store::{StoreError, Tx};
 
@@ -34,6 +37,8 @@ pub(crate) struct ReconcileDecision {
     pub(crate) wake: Option<Timestamp>,
     /// Whether the next decision depends on what the scheduler does with one of the service's tasks.
     pub(crate) awaits_placement: bool,
+    /// The services whose progress the next decision depends on, because they end or start first.
+    pub(crate) awaits: Vec<ServiceId>,
 }
 
 impl ReconcileDecision {
@@ -123,11 +128,33 @@ impl ReconcileStep {
             }),
             Self::Forget { task, .. } => tx.remove::<Task>(&task),
             Self::Service { service, .. } => tx.put(*service).and_then(|()| checkpoints::note_readiness(tx)),
-            Self::RemoveService { service, .. } => tx.remove::<Service>(&service),
+            Self::RemoveService { service, .. } => {
+                pass_dependencies_on(tx, &service)?;
+                tx.remove::<Service>(&service)
+            }
             Self::RemoveNetwork { network, .. } => tx.remove::<ClusterNetwork>(&network),
             Self::RemoveVolume { volume, .. } => tx.remove::<ClusterVolume>(&volume),
             Self::RemoveSecret { secret, .. } => tx.remove::<Secret>(&secret),
             Self::RemoveConfig { config, .. } => tx.remove::<Config>(&config),
         }
     }
+}
+
+/// Lets the dependents of a service that goes, such as a finished migration, still stop before its dependencies.
+fn pass_dependencies_on(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
+    let Some(going) = tx.services().get(id).cloned() else { return Ok(()) };
+    let staying = tx.dependents_of(&going.spec.name).filter(|other| other.spec.lifecycle != ServiceLifecycle::Removed);
+
+    for dependent in staying.cloned().collect::<Vec<_>>() {
+        let is_new = |name: &String| {
+            *name != dependent.spec.name && dependent.spec.depends_on.iter().all(|own| own.service != *name)
+        };
+        let names = going.spec.depends_on.iter().map(|dependency| dependency.service.clone());
+        for service in names.filter(is_new) {
+            let condition = DependencyCondition::ServiceStarted;
+            let inherited = ServiceDependency { service, condition, required: false, restart: false, own: false };
+            tx.modify::<Service>(&dependent.id, |dependent| dependent.spec.depends_on.push(inherited))?;
+        }
+    }
+    Ok(())
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     clock::is_within,
-    spec::{RestartPolicy, Service, Task, TaskState},
+    spec::{HealthState, RestartPolicy, Service, Task, TaskState},
 };
 use hoist_store::Tables;
 
@@ -12,8 +12,8 @@ use super::{ReconcileStep, decide::ReconcileContext, slot::ServiceSlot, update::
 use crate::{
     networks::is_cluster,
     tasks::{
-        RestartVerdict, is_exclusive, is_lost, is_moved, may_be_running, new_task, rejection_pause, restarts,
-        saturating_add_time, verdict,
+        RestartVerdict, container_name, is_exclusive, is_lost, is_moved, is_on_one_machine, may_be_running, new_task,
+        rejection_pause, restarts, saturating_add_time, verdict,
     },
 };
 
@@ -37,7 +37,45 @@ fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &Servi
     if let Some(last) = last.filter(|last| is_paused(service) && !is_moved(last)) {
         (task.spec, task.spec_hash) = (last.spec.clone(), last.spec_hash.clone());
     }
+
+    if is_on_one_machine(tables, &service.spec) && !slot.tasks.iter().any(|other| may_be_running(tables, other)) {
+        task.name = container_name(service, slot.number);
+        if let Some(last) = last.filter(|last| last.spec_hash == task.spec_hash && has_left_container(last)) {
+            take_container(&mut task, last);
+        }
+    }
     task
+}
+
+fn has_left_container(task: &Task) -> bool {
+    let status = &task.status;
+    let was_removed =
+        status.state == TaskState::Failed && status.health == HealthState::Unhealthy && status.exit_code.is_none();
+    task.desired != TaskState::Remove && !was_removed && (status.container_id.is_some() || task.adopted.is_some())
+}
+
+/// Lets a task start its predecessor's container again, which need not have the slot's name.
+fn take_container(task: &mut Task, last: &Task) {
+    task.name.clone_from(&last.name);
+    if last.adopted.is_some() {
+        task.adopted.clone_from(&last.adopted);
+        task.spec = last.spec.clone();
+    }
+}
+
+/// Removes a stopped container of an earlier definition that its successor would not find. Returns whether there is one.
+pub(super) fn remove_leftover(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> bool {
+    let Some(last) = slot.tasks.last().filter(|last| has_left_container(last)) else { return false };
+    let has_other_name =
+        is_on_one_machine(context.tables, &service.spec) && last.name != container_name(service, slot.number);
+    if last.spec_hash == service.spec_hash || is_paused(service) || last.adopted.is_none() && !has_other_name {
+        return false;
+    }
+
+    for task in slot.tasks.iter().filter(|task| task.desired != TaskState::Remove) {
+        context.decision.set_desired_state(task, TaskState::Remove, "the definition changed");
+    }
+    true
 }
 
 /// Returns the task that may still run beside a new one. Of several, that is not always the one with the latest time of

@@ -52,7 +52,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
         }
         match newest(context, service, slot) {
             NewestSlotTask::Nothing => {
-                if slot.leaving(tables).is_none() {
+                if slot.leaving(tables).is_none() && !successor::remove_leftover(context, service, slot) {
                     create(context, service, slot, cause_of_emptiness(slot));
                 }
                 // The slot serves nothing until the new task runs, so the next slot waits.
@@ -84,8 +84,10 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     // Replacing an exited task does not reduce availability, so those tasks come first.
     outdated.sort_by_key(|(_, task)| !task.status.state.is_final());
     let room = if config.parallelism == 0 { u32::MAX } else { config.parallelism.saturating_sub(busy) };
-    for (slot, task) in outdated.iter().take(room as usize) {
-        replace(context, service, slot, task);
+    if !outdated.is_empty() && !context.replaces_later(service) {
+        for (slot, task) in outdated.iter().take(room as usize) {
+            replace(context, service, slot, task);
+        }
     }
 
     // A sleeping service is woken for its update, so that the new release is watched like any other.
@@ -154,13 +156,11 @@ fn cause_of_emptiness(slot: &ServiceSlot) -> &'static str {
 
 /// Handles a task that has exited: either it stays as it is, or the slot gets a new task.
 fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
-    if service.spec.lifecycle == ServiceLifecycle::Running
-        && let Some(dependency) = tasks::updated_dependency(context.tables, service, task)
-        && task.desired == TaskState::Running
-        // What a user has stopped stays stopped, and what could not start again keeps running.
-        && task.status.state != TaskState::Shutdown
-        && !tasks::has_stopped_dependency(context.tables, service)
-    {
+    if let Some(dependency) = tasks::restarts_for(context.tables, service, task) {
+        if context.replaces_later(service) {
+            return;
+        }
+
         // The successor is created once this task has stopped, and takes over its container.
         let cause = format!("{} was updated", tasks::short_name(dependency));
         context.decision.set_desired_state(task, TaskState::Shutdown, cause);

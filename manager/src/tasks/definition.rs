@@ -14,6 +14,11 @@ use crate::{claims, hash::spec_hash, networks::is_cluster};
 /// How long a container has to run at least before an update that nobody watches counts as successful.
 const MIN_UPDATE_MONITOR: Duration = Duration::from_secs(10);
 
+/// Whether a service is run as Compose would run it: it belongs to a project, and not to a cluster or a stack.
+pub(crate) fn is_on_one_machine(tables: &Tables, spec: &ServiceSpec) -> bool {
+    spec.compose.is_some() && !spec.task.is_stack() && !is_cluster(tables)
+}
+
 /// Returns how the service's tasks are replaced now. A rollback without settings of its own uses those for updates.
 pub(crate) fn update_config(service: &Service) -> UpdateConfig {
     let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);

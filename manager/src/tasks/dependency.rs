@@ -7,7 +7,7 @@ use hoist_proto::spec::{
 };
 use hoist_store::Tables;
 
-use super::{RestartVerdict, is_held_by_pause, is_lost, is_unreachable, may_be_running, short_name, verdict};
+use super::{RestartVerdict, is_held_by_pause, is_unreachable, short_name, verdict};
 
 /// The state of a dependency.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
 
 /// Returns whether the service was scaled to fewer replicas than the task's slot.
 pub(crate) fn is_surplus(service: &Service, task: &Task) -> bool {
-    matches!(service.spec.mode, ServiceMode::Replicated { replicas } if task.slot > replicas)
+    matches!(service.spec.mode, ServiceMode::Replicated { replicas } if !service.spec.has_slot(task.slot, replicas))
 }
 
 fn wanted(mode: ServiceMode) -> usize {
@@ -141,7 +141,7 @@ pub(crate) fn may_start(tables: &Tables, service: &Service) -> bool {
 }
 
 /// Whether the service could only start after a user has started one of its dependencies.
-pub(crate) fn has_stopped_dependency(tables: &Tables, service: &Service) -> bool {
+fn has_stopped_dependency(tables: &Tables, service: &Service) -> bool {
     waited_for(service).any(|dependency| match tables.services().named(&dependency.service) {
         None => dependency.required,
         Some(other) => {
@@ -170,7 +170,7 @@ pub(crate) fn started_with(tables: &Tables, service: &Service) -> BTreeMap<Strin
 }
 
 /// Returns a dependency with `restart: true` that has been updated since the task was started.
-pub(crate) fn updated_dependency<'a>(tables: &'a Tables, service: &Service, task: &Task) -> Option<&'a Service> {
+fn updated_dependency<'a>(tables: &'a Tables, service: &Service, task: &Task) -> Option<&'a Service> {
     if task.started_with.is_empty() {
         return None;
     }
@@ -181,15 +181,16 @@ pub(crate) fn updated_dependency<'a>(tables: &'a Tables, service: &Service, task
     })
 }
 
-/// Whether a service that should stop has to wait until the stopping services that depend on it have ended.
-pub(crate) fn stops_after_others(tables: &Tables, service: &Service) -> bool {
-    tables.dependents_of(&service.spec.name).any(|other| {
-        other.id != service.id
-            && matches!(other.spec.lifecycle, ServiceLifecycle::Stopped | ServiceLifecycle::Removed)
-            && tables.tasks_of(&other.id).any(|task| may_be_running(tables, task) && !is_lost(tables, task))
-            // Services from different versions of a file can form a cycle, as after `up --no-deps`.
-            && !depends_on(tables, service, &other.spec.name)
-    })
+/// Returns the dependency for whose update a task is to be restarted now.
+pub(crate) fn restarts_for<'a>(tables: &'a Tables, service: &Service, task: &Task) -> Option<&'a Service> {
+    let dependency = updated_dependency(tables, service, task)?;
+
+    // What a user has stopped stays stopped, and what could not start again keeps running.
+    let may_restart = service.spec.lifecycle == ServiceLifecycle::Running
+        && task.desired == TaskState::Running
+        && task.status.state != TaskState::Shutdown
+        && !has_stopped_dependency(tables, service);
+    may_restart.then_some(dependency)
 }
 
 /// Returns whether all dependencies of a service exist, and none of them waits for the service itself.
@@ -199,7 +200,7 @@ pub(crate) fn can_await_dependencies(tables: &Tables, service: &Service) -> bool
 }
 
 /// Returns whether a service depends on the one with this name, directly or not.
-fn depends_on(tables: &Tables, service: &Service, name: &str) -> bool {
+pub(super) fn depends_on(tables: &Tables, service: &Service, name: &str) -> bool {
     let (mut pending, mut seen) = (vec![service], HashSet::new());
     while let Some(service) = pending.pop() {
         let new = service.spec.depends_on.iter().filter(|dependency| seen.insert(dependency.service.as_str()));

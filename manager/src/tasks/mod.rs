@@ -4,12 +4,14 @@
 //! they have to agree on is here: which tasks are lost and which must not run twice, how tasks and containers are
 //! named, how a new task is built, whether an exited task gets a successor, and the state of a dependency.
 
+mod adopt;
 mod definition;
 mod dependency;
 mod holders;
 mod lost;
 pub(crate) mod missing_image;
 mod new;
+mod order;
 mod restart;
 mod uptime;
 
@@ -21,13 +23,14 @@ use hoist_store::{RecordIndex, Tables};
 
 use crate::marks::{MOVED_SPEC_HASH, QUEUED_MESSAGE};
 
+pub(crate) use adopt::{adopt, keep_container, newest_by_slot, vacant_slots};
 pub(crate) use definition::{
-    is_changing_image, is_held_by_pause, missing_record, rolled_back, undoes_data, update_config, why_stops_first,
-    with_rollback,
+    is_changing_image, is_held_by_pause, is_on_one_machine, missing_record, rolled_back, undoes_data, update_config,
+    why_stops_first, with_rollback,
 };
 pub(crate) use dependency::{
-    DependencyState, can_await_dependencies, dependency_state, has_stopped_dependency, is_surplus, may_start,
-    started_with, stops_after_others, updated_dependency, waited_for,
+    DependencyState, can_await_dependencies, dependency_state, is_surplus, may_start, restarts_for, started_with,
+    waited_for,
 };
 pub use holders::{SlotContainer, SlotHolders};
 pub(crate) use lost::{
@@ -35,6 +38,7 @@ pub(crate) use lost::{
     node_with_unknown_twin, orphan_tasks, predecessor, unreachable_hint,
 };
 pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
+pub(crate) use order::{is_ending, starts_after_others, stops_after};
 pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_add_time, verdict};
 pub(crate) use uptime::{Uptime, has_outlasted, uptime};
 

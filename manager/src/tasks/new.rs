@@ -77,6 +77,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        adopted: None,
     }
 }
 

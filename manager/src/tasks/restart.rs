@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{HealthState, RestartCondition, Service, Task, TaskState},
+    spec::{HealthState, RestartCondition, RestartPolicy, Service, Task, TaskState},
 };
 
 /// The decision about a slot whose task has ended.
@@ -25,10 +25,10 @@ pub(crate) enum RestartVerdict {
 pub(crate) fn verdict(service: &Service, task: &Task) -> RestartVerdict {
     let status = &task.status;
     // The managers that were lost have ended it, so its policy has no say. A job must not run twice.
-    let was_replaced =
+    let was_ended =
         status.state == TaskState::Shutdown || status.state == TaskState::Failed && status.exit_code.is_none();
     if task.is_recovered
-        && was_replaced
+        && was_ended
         && !service.spec.mode.is_job()
         && !service.spec.labels.contains_key(hoist_proto::label::JOB)
     {
@@ -43,6 +43,11 @@ pub(crate) fn verdict(service: &Service, task: &Task) -> RestartVerdict {
             RestartVerdict::Leave
         };
     };
+    let is_up_to_engine = task.spec.container.restart != RestartPolicy::No && status.state != TaskState::Rejected;
+    if policy.follows_compose && !unhealthy && (was_ended || is_up_to_engine) {
+        return RestartVerdict::Leave;
+    }
+
     let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
     let wanted = match policy.condition {
         RestartCondition::None => false,

@@ -106,6 +106,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         rejected_on,
         is_on_trial,
         is_recovered,
+        adopted,
     } = task;
     Arc::ptr_eq(spec, &before.spec)
         && *desired == before.desired
@@ -127,6 +128,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *rejected_on == before.rejected_on
         && *is_on_trial == before.is_on_trial
         && *is_recovered == before.is_recovered
+        && *adopted == before.adopted
 }
 
 const LOG_ENTRY_NOUN: &str = "log entry";

@@ -207,6 +207,18 @@ impl Store {
         result.expect("a transaction without an error has run")
     }
 
+    /// Like [`Self::update`], but discards the changes.
+    pub async fn try_out<R: Send>(&self, write: impl FnOnce(&mut Tx<'_>) -> R + Send) -> Result<R, StoreError> {
+        let mut write = Some(write);
+        let mut result = None;
+        let mut once = |tx: &mut Tx<'_>| {
+            result = write.take().map(|write| write(tx));
+            false
+        };
+        self.transact(&mut once).await?;
+        Ok(result.expect("a transaction without an error has run"))
+    }
+
     /// The part of [`Self::update`] that is compiled once. `write` returns whether its changes count.
     #[hoist_toolbox::boxed]
     async fn transact(&self, write: &mut (dyn FnMut(&mut Tx<'_>) -> bool + Send)) -> Result<(), StoreError> {

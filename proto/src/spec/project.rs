@@ -103,14 +103,20 @@ pub struct UpOptions {
     /// The containers that were created but not started get no published ports, until `publish-ports` or the next `up`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub withhold_ports: bool,
+    /// Recreates the volumes whose driver or driver options have changed (`--yes`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub recreate_volumes: bool,
 }
 
 /// The body of `down`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DownOptions {
-    /// Removes only these services; their networks and volumes stay.
+    /// Removes only these services.
     pub services: Vec<String>,
+    /// With `services`, the named volumes that `volumes` removes, unless another service has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub service_volumes: Vec<String>,
     /// Removes the project's named volumes as well.
     pub volumes: bool,
     /// Also removes running services that are no longer in the file. Has an effect only if `known` is set.

@@ -73,6 +73,10 @@ pub struct Task {
     /// Whether its slot has come through a recovery, and no node has confirmed since that the slot's task runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovered: bool,
+    /// The id of a container that the task has taken as it is, whatever its name and labels: another tool has created or
+    /// renamed it, or it was not to be recreated. Written by managers only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopted: Option<String>,
 }
 
 /// Returns whether the record leaves out the task's definition, because it is known from elsewhere.

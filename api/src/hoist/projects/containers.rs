@@ -20,7 +20,7 @@ use hoist_manager::control::{SlotContainer, SlotHolders};
 use hoist_proto::{
     id::NodeId,
     label::{self, PROJECT},
-    spec::{Claim, Node},
+    spec::{Claim, Node, ProjectSummary},
 };
 use hoist_toolbox::json;
 use serde::Deserialize;
@@ -89,10 +89,11 @@ pub async fn list(
     Ok(Json(listed))
 }
 
-/// Counts the containers of tasks on this node, by project and state.
-pub(super) async fn count_states(state: &ApiState) -> Result<BTreeMap<String, BTreeMap<String, u32>>, ApiError> {
-    let options = ContainerListOptions { all: true, labels: vec![PROJECT.to_owned(), label::TASK.to_owned()] };
-    let mut counts = BTreeMap::<String, BTreeMap<String, u32>>::new();
+/// Describes the projects on this node by their containers, whoever has created them.
+pub(super) async fn summaries(state: &ApiState) -> Result<BTreeMap<String, ProjectSummary>, ApiError> {
+    let options =
+        ContainerListOptions { all: true, labels: vec![PROJECT.to_owned(), format!("{}=False", label::ONE_OFF)] };
+    let mut summaries = BTreeMap::new();
     for container in state.engine.list(options).await? {
         let Some(project) = container.spec.labels.get(PROJECT) else { continue };
         let health = container.state.health.as_ref().map(|health| health.status);
@@ -104,9 +105,17 @@ pub(super) async fn count_states(state: &ApiState) -> Result<BTreeMap<String, BT
             ContainerStatus::Restarting => "restarting",
             ContainerStatus::Exited | ContainerStatus::Removing | ContainerStatus::Dead => "exited",
         };
-        *counts.entry(project.clone()).or_default().entry(word.to_owned()).or_default() += 1;
+
+        let text = |key: &str| container.spec.labels.get(key).cloned().unwrap_or_default();
+        let summary = summaries.entry(project.clone()).or_insert_with(|| ProjectSummary {
+            name: project.clone(),
+            states: BTreeMap::new(),
+            working_dir: text(label::WORKING_DIR),
+            config_files: text(label::CONFIG_FILES).split_terminator(',').map(str::to_owned).collect(),
+        });
+        *summary.states.entry(word.to_owned()).or_default() += 1;
     }
-    Ok(counts)
+    Ok(summaries)
 }
 
 /// Returns this node, and the others that have tasks of the project. Returns `None` if only this node's containers are

@@ -2,8 +2,8 @@
 
 pub mod condition;
 mod kept_volumes;
-mod one_off;
 mod restart;
+mod unrecorded;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,7 +14,7 @@ use hoist_cli_base::{
     progress::{ProgressBoard, ProgressStatus},
 };
 use hoist_cli_engine::{prompt::confirm, unresponsive::StopTimer};
-use hoist_compose::model::Project;
+use hoist_compose::model::{MountKind, Project};
 use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
 use serde::Serialize;
 
@@ -31,11 +31,14 @@ pub use restart::restart;
 /// `hoist down`.
 #[hoist_toolbox::boxed(local)]
 pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> CommandResult {
-    let known = project::resolve_project(context, args).await?;
+    // A named service's volumes count, also if its profile is not active.
+    let loading = ProjectArgs { all_resources: args.all_resources || !down.services.is_empty(), ..args.clone() };
+    let known = project::resolve_project(context, &loading).await?;
     known.check_services(context, &down.services).await?;
     let orphans = known.project.as_ref().map(|project| OrphanPolicy::of(down.remove_orphans, project)).transpose()?;
     let mut options = DownOptions {
         services: down.services.clone(),
+        service_volumes: known.project.iter().flat_map(|project| volumes_of(project, &down.services)).collect(),
         volumes: down.volumes,
         remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == OrphanPolicy::Remove),
         known: known.project.as_ref().map(all_services),
@@ -63,28 +66,35 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
     end_providers(context, args, &known, &down.services, ProviderCommand::Down).await
 }
 
-/// Removes services through the control plane; without names of services, also what `compose run` has left.
+/// Removes services through the control plane, and what it has no records of through the engine.
 async fn remove(
     context: &Context,
     args: &ProjectArgs,
     known: &ResolvedProject,
     options: &DownOptions,
 ) -> Result<(), Failure> {
-    if !options.services.is_empty() {
-        return change(context, args, &known.name, "down", options).await.map(drop);
-    }
     let records = records(context, &known.name).await?;
-    let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "down");
-    let had_containers =
-        options.remove_orphans && one_off::remove_containers(context, &mut board, &known.name, options.volumes).await?;
-    let had_resources =
-        one_off::remove_resources(context, &mut board, known, records.as_ref(), options.volumes).await?;
-    board.finish();
-    // The control plane would only warn that there is nothing to remove.
-    if (had_containers || had_resources) && records.is_none() && options.images.is_none() {
-        return Ok(());
+    let board = || ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "down");
+
+    let mut first = board();
+    let had_containers = unrecorded::remove_containers(context, &mut first, known, options).await?;
+    first.finish();
+
+    let has_services = records.is_some()
+        || options.images.is_some()
+        || !containers::list(context, &known.name, &[], ContainerSelection::All).await?.is_empty();
+    if has_services {
+        change(context, args, &known.name, "down", options).await?;
     }
-    change(context, args, &known.name, "down", options).await.map(drop)
+
+    let mut last = board();
+    let had_resources = unrecorded::remove_resources(context, &mut last, known, records.as_ref(), options).await?;
+    last.finish();
+
+    if !had_containers && !has_services && !had_resources {
+        context.printer.warn(format!("no resource found to remove for project {:?}", known.name));
+    }
+    Ok(())
 }
 
 /// Leaves out the services of the file that have not been created. Returns `None` if nothing remains to be done.
@@ -99,9 +109,11 @@ async fn created_services(
     let services = records(context, &known.name).await?.map(|records| records.services).unwrap_or_default();
     let mut created: BTreeSet<String> =
         services.into_iter().filter_map(|service| Some(service.spec.compose?.service)).collect();
-    // Another client may have created containers. The control plane then reports that it does not manage them.
+    // Another client may have created containers. Outside a cluster, the control plane adopts them.
     let found = containers::list(context, &known.name, names, ContainerSelection::All).await?;
-    created.extend(found.iter().map(|container| container.service().to_owned()));
+    created.extend(
+        found.iter().filter(|container| container.node.is_none()).map(|container| container.service().to_owned()),
+    );
     created.retain(|name| names.is_empty() || names.contains(name));
     Ok((!created.is_empty()).then(|| names.iter().filter(|name| created.contains(*name)).cloned().collect()))
 }
@@ -148,14 +160,15 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Com
     let known = project::resolve_project(context, args).await?;
     known.check_services(context, &stop.services).await?;
     if args.dry_run {
-        return print_dry_run(context, &known, &stop.services, "stop").await;
+        let found = known.own_containers(context, &stop.services, ContainerSelection::All).await?;
+        return print_containers(context, &found, "stop");
     }
     if let Some(services) = created_services(context, &known, &stop.services).await? {
-        let options =
-            StopOptions { services, inactive: known.inactive(), timeout: stop.timeout.map(Duration::from_secs) };
+        let inactive = [known.inactive(), known.orphans(context).await?].concat();
+        let options = StopOptions { services, inactive, timeout: stop.timeout.map(Duration::from_secs) };
         change(context, args, &known.name, "stop", &options).await?;
-        stop_remaining(context, args, &known, stop).await?;
     }
+    stop_remaining(context, args, &known, stop).await?;
     end_providers(context, args, &known, &stop.services, ProviderCommand::Stop).await
 }
 
@@ -166,7 +179,7 @@ async fn stop_remaining(
     known: &ResolvedProject,
     stop: &StopArgs,
 ) -> CommandResult {
-    let found = known.containers(context, &stop.services, ContainerSelection::Running).await?;
+    let found = known.own_containers(context, &stop.services, ContainerSelection::Running).await?;
     if found.is_empty() {
         return Ok(Exit::OK);
     }
@@ -189,11 +202,26 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
         return print_dry_run(context, &known, &start.services, "start").await;
     }
 
+    // Without any container, the control plane reports that there is no such project.
+    let services = match created_services(context, &known, &start.services).await? {
+        Some(services) => services,
+        None if created_services(context, &known, &[]).await?.is_none() => start.services.clone(),
+        None => Vec::new(),
+    };
+    for name in start.services.iter().filter(|name| !services.contains(name)) {
+        context
+            .printer
+            .warn(format!("service {name:?} has no container to start; create one with: hoist up -d {name}"));
+    }
+    if services.is_empty() && !start.services.is_empty() {
+        return Ok(Exit::OK);
+    }
+
     // An orphan may be one of the file's services under its former name, with the same data.
     let left_alone = [known.inactive(), known.orphans(context).await?].concat();
     let options = StartOptions {
         no_deps: false,
-        services: start.services.clone(),
+        services,
         inactive: left_alone,
         wait: start.wait,
         wait_timeout: start.wait_timeout.map(Duration::from_secs),
@@ -216,7 +244,11 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandRe
     for service in rm.services.iter().filter(|service| running.contains(*service)) {
         context.printer.warn(format!("service {service:?} is running, and only stopped containers are removed"));
     }
-    found.retain(|container| !running.contains(containers::owner(container)));
+    // A cluster would replace a single replica.
+    let is_lone = |container: &Container| {
+        running.contains(container.service()) && container.node.is_none() && !container.is_running()
+    };
+    found.retain(|container| !running.contains(containers::owner(container)) || is_lone(container));
     if found.is_empty() {
         context.printer.say("No stopped containers");
         return Ok(Exit::OK);
@@ -226,8 +258,18 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandRe
         return print_containers(context, &found, "remove");
     }
     if !rm.force && !confirm(context, &format!("Going to remove {}", names.join(", ")))? {
-        return Ok(Exit::FAILED);
+        return Ok(Exit::OK);
     }
+
+    let (replicas, found): (Vec<_>, Vec<_>) = found.into_iter().partition(is_lone);
+    if !replicas.is_empty() {
+        let removal = |container: &Container| unrecorded::removal(context, container, rm.volumes);
+        for_each_container(context, args, "rm", &replicas, ("Removing", "Removed"), removal).await?;
+    }
+    if found.is_empty() {
+        return Ok(Exit::OK);
+    }
+
     let services = found.iter().map(|container| container.service().to_owned()).collect();
     let options = RmOptions { services, inactive: known.inactive(), stop: rm.stop, volumes: rm.volumes, timeout: None };
     change(context, args, &known.name, "rm", &options).await
@@ -239,8 +281,8 @@ pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> Com
     let known = project::resolve_project(context, args).await?;
     known.check_services(context, &kill.services).await?;
     let found = match kill.remove_orphans {
-        true => known.containers(context, &kill.services, ContainerSelection::Running).await?,
-        false => known.own_containers(context, &kill.services, ContainerSelection::Running).await?,
+        true => known.containers(context, &kill.services, ContainerSelection::RunningWithOneOff).await?,
+        false => known.own_containers(context, &kill.services, ContainerSelection::RunningWithOneOff).await?,
     };
     if args.dry_run {
         return print_containers(context, &found, "kill");
@@ -399,6 +441,15 @@ pub async fn change(
 
 fn own_volume_names(project: &Project) -> Vec<String> {
     project.volumes.values().filter(|volume| !volume.external).map(|volume| volume.name.clone()).collect()
+}
+
+/// Returns the names of the project's own volumes that these services mount.
+fn volumes_of(project: &Project, services: &[String]) -> Vec<String> {
+    let services =
+        services.iter().filter_map(|name| project.services.get(name).or(project.disabled_services.get(name)));
+    let mounts = services.flat_map(|service| &service.volumes).filter(|mount| mount.kind == MountKind::Volume);
+    let volumes = mounts.filter_map(|mount| project.volumes.get(mount.source.as_ref()?));
+    volumes.filter(|volume| !volume.external).map(|volume| volume.name.clone()).collect()
 }
 
 fn external_network_names(project: &Project) -> Vec<String> {

@@ -14,10 +14,13 @@ use super::{
     args::{ContainerCreationArgs, CreateArgs, ProjectArgs, ScaleArgs, UpArgs},
     attached::{self, ForegroundOptions},
     bind_sources::{self, MissingBindSources},
-    build, follow,
+    build,
+    containers::{self, Container, ContainerSelection},
+    follow, host_files,
     project::{self, OrphanPolicy},
     providers, routes,
     sent_files::FileShipment,
+    unlogged::{self, AttachedLines},
     watch,
 };
 use crate::migrate;
@@ -57,32 +60,35 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
     let began = if in_background { String::new() } else { project_events::now(context).await? };
     let shown = quiet_pull(args, &up.make);
     let missing = MissingBindSources::for_project(&project);
+    let unlogged = match in_background {
+        true => BTreeMap::new(),
+        false => create_and_attach(context, &shown, &project, up, &mut options).await?,
+    };
     let mut signals = attached::ShutdownSignals::catch()?;
+    let ran_before = match in_background || up.services.is_empty() {
+        true => Vec::new(),
+        false => containers::list(context, &project.name, &[], ContainerSelection::Running).await?,
+    };
     let ended = {
-        let applying = apply(context, &shown, "up", &project, options);
-        tokio::pin!(applying);
-        let mut interrupted = false;
-        let ended = loop {
-            tokio::select! {
-                ended = &mut applying => break ended?,
-                () = signals.next() => {
-                    // The daemon completes the operation in progress, so the project cannot be stopped yet.
-                    if in_background || interrupted {
-                        return Ok(Exit::container(attached::INTERRUPTED_EXIT_CODE));
-                    }
-                    interrupted = true;
-                    context.printer.say(
-                        "\nStopping once all containers have started; press Ctrl+C again to leave them running",
-                    );
+        let mut applying = Box::pin(apply(context, &shown, "up", &project, options));
+        tokio::select! {
+            ended = &mut applying => Some(ended?),
+            () = signals.next() => {
+                if !in_background {
+                    finish_in_cluster(context, applying, &mut signals).await?;
                 }
+                None
             }
-        };
-        if interrupted {
-            let options =
-                attached::stop_options(context, &project, &named_services(up), &ended.started, up.timeout).await?;
-            return attached::stop_interrupted(context, args, &project, &options).await;
         }
-        ended
+    };
+    let Some(ended) = ended else {
+        if in_background {
+            return Ok(Exit::container(attached::INTERRUPTED_EXIT_CODE));
+        }
+        return tokio::select! {
+            stopped = stop_started(context, args, &project, up, &ran_before) => stopped,
+            () = signals.next() => Ok(Exit::container(attached::INTERRUPTED_EXIT_CODE)),
+        };
     };
     missing.warn(context, &project);
     print_published_addresses(context, &project, &ended.ready).await;
@@ -96,6 +102,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
         watches: up.watch,
         began,
         started: ended.started,
+        unlogged,
         abort_on_exit: up.abort_on_container_exit,
         abort_on_failure: up.abort_on_container_failure,
         exit_code_from: up.exit_code_from.clone(),
@@ -114,6 +121,70 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
         ended = attached::run(context, args, &chosen, attached, signals) => ended,
         failed = watch::watch_in_background(context, args, &project, &up.services) => failed,
     }
+}
+
+/// Creates the containers in a step of its own if some keep no logs, and attaches to those. Removes from `options` what
+/// that step has done.
+async fn create_and_attach(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    up: &UpArgs,
+    options: &mut UpOptions,
+) -> Result<BTreeMap<String, AttachedLines>, Failure> {
+    let services = unlogged::services(project, &attached_services(project, up));
+    if services.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    apply(context, args, "create", project, UpOptions { no_start: true, ..options.clone() }).await?;
+    options.force_recreate = false;
+    options.always_recreate_deps = false;
+    options.renew_anon_volumes = false;
+
+    unlogged::attach_all(context, &project.name, &services).await
+}
+
+/// Waits for an interrupted `up` that a cluster completes anyway, so that it can be stopped afterwards.
+async fn finish_in_cluster(
+    context: &Context,
+    applying: impl Future<Output = Result<follow::ProjectChangeResult, Failure>>,
+    signals: &mut attached::ShutdownSignals,
+) -> Result<(), Failure> {
+    let finishing = async {
+        if context.client.info().await?.swarm.node_addr.is_empty() {
+            return Ok(());
+        }
+        context.printer.say("\nStopping once all containers have started; press Ctrl+C again to leave them running");
+        applying.await.map(drop)
+    };
+
+    tokio::select! {
+        finished = finishing => finished,
+        () = signals.next() => Err(Failure::new("interrupted; the containers keep starting").code(130)),
+    }
+}
+
+/// Stops what an interrupted `up` has started, if it has got that far.
+async fn stop_started(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    up: &UpArgs,
+    ran_before: &[Container],
+) -> CommandResult {
+    let running = containers::list(context, &project.name, &[], ContainerSelection::Running).await?;
+    let started = running.into_iter().map(|container| container.id);
+    let started = started.filter(|id| ran_before.iter().all(|earlier| earlier.id != *id)).collect();
+    let mut options = attached::stop_options(context, project, &named_services(up), &started, up.timeout).await?;
+
+    let services = project::records(context, &project.name).await?.map(|records| records.services).unwrap_or_default();
+    let created: Vec<String> = services.into_iter().filter_map(|service| Some(service.spec.compose?.service)).collect();
+    options.services.retain(|name| created.contains(name));
+    if options.services.is_empty() {
+        return Ok(Exit::container(attached::INTERRUPTED_EXIT_CODE));
+    }
+    attached::stop_interrupted(context, args, project, &options).await
 }
 
 /// `hoist compose create`.
@@ -168,7 +239,8 @@ pub async fn apply(
     let project = &project;
     let request = request(context, project, with_orphans(project, options)?).await?;
     let path = format!("/hoist/v1/projects/{}/up", path_segment(&project.name));
-    follow::follow(context, args, title, context.client.post(path).json(&request)?).await
+    let post = context.client.post(path).flag("interruptible", !request.options.stack);
+    follow::follow(context, args, title, post.json(&request)?).await
 }
 
 /// Brings up the provider-managed services, and returns what is left for the daemon; `None` if only such services were
@@ -208,6 +280,7 @@ async fn request_without_sending(
     options: UpOptions,
 ) -> Result<(UpRequest, FileShipment), Failure> {
     project::warn_about_context(context, project);
+    host_files::warn_about_public_files(context, project).await;
     let dependents = if options.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let shipment = match project.clone().with_services(&options.services, dependents) {
         Ok(chosen) => bind_sources::check_daemon(context, &chosen).await?,
@@ -269,6 +342,7 @@ fn make_options(args: &ProjectArgs, make: &ContainerCreationArgs, project: &Proj
     Ok(UpOptions {
         force_recreate: make.force_recreate,
         no_recreate: make.no_recreate,
+        recreate_volumes: make.yes,
         remove_orphans: make.remove_orphans,
         pull: make.pull.policy(),
         parallel: Some(args.max_parallel()).filter(|limit| *limit < usize::MAX),

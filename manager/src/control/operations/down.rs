@@ -47,12 +47,14 @@ impl ControlApi {
         self.request(|control, events| async move { control.run_down(&name, options, &events).await })
     }
 
-    async fn run_down(
+    pub(super) async fn run_down(
         &self,
         name: &str,
         options: DownOptions,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(name).await?;
+        let before = self.services_of(name);
         let mut watcher = self.watcher(events);
         let order = self.inner.deletions.begin(Some(events));
         let outcome = self
@@ -85,7 +87,8 @@ impl ControlApi {
             other => other?,
         };
 
-        watcher.watch_until(|tables, _| all_containers_gone(tables, &going.services)).await?;
+        let ending = watcher.watch_until(|tables, _| all_containers_gone(tables, &going.services));
+        self.follow_ending(&before, events, ending).await?;
         self.remove_resources(&mut going, order, &mut watcher, events).await?;
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
         if options.volumes {
@@ -101,7 +104,7 @@ impl ControlApi {
     }
 
     /// Orders the deletion of the named volumes, and waits until they and the networks are gone.
-    async fn remove_resources(
+    pub(super) async fn remove_resources(
         &self,
         going: &mut PendingRemovals,
         order: Arc<DeletionOrder>,
@@ -202,6 +205,11 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     let mut networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
     networks.retain(|network| !options.external_networks.contains(&network.spec.name));
     let volumes: Vec<_> = tx.volumes().by(RecordIndex::Project, project).cloned().collect();
+    if options.volumes {
+        let selected = volumes.iter().filter(|volume| options.service_volumes.contains(&volume.spec.name));
+        going.volumes = selected.map(|volume| volume.id.clone()).collect();
+    }
+
     // A service in the file need not have been created.
     let is_absent = |name: &String| {
         options.known.as_ref().is_some_and(|known| known.contains(name))

@@ -87,6 +87,8 @@ impl ControlApi {
         options: StopOptions,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(name).await?;
+        let before = self.services_of(name);
         let mut watcher = self.watcher(events);
         let services = self
             .inner
@@ -105,7 +107,7 @@ impl ControlApi {
             })
             .await?;
         let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-        watcher.watch_until(|tables, _| all_stopped(tables, &ids)).await
+        self.follow_ending(&before, events, watcher.watch_until(|tables, _| all_stopped(tables, &ids))).await
     }
 
     async fn run_start(
@@ -114,6 +116,7 @@ impl ControlApi {
         options: StartOptions,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(name).await?;
         let mut watcher = self.watcher(events);
         let services = self
             .inner
@@ -146,6 +149,7 @@ impl ControlApi {
         options: ScaleOptions,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(name).await?;
         let mut watcher = self.watcher(events);
         let names: Vec<String> = options.scale.keys().cloned().collect();
         let services = self
@@ -193,6 +197,8 @@ impl ControlApi {
         options: RmOptions,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(name).await?;
+        let before = self.services_of(name);
         let mut watcher = self.watcher(events);
         let order = self.inner.deletions.begin(Some(events));
         let (going, running) = self
@@ -230,7 +236,7 @@ impl ControlApi {
             let message = format!("service {service:?} is running, and only stopped containers are removed");
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
-        watcher.watch_until(|tables, _| all_gone(tables, &going)).await
+        self.follow_ending(&before, events, watcher.watch_until(|tables, _| all_gone(tables, &going))).await
     }
 }
 

@@ -2,7 +2,11 @@
 
 mod down;
 mod down_volumes;
+mod halt;
+mod ignored;
 mod lifecycle;
+mod one_machine;
+mod outdated_volumes;
 mod prepare;
 mod rollback;
 mod up;
@@ -10,6 +14,7 @@ mod up;
 use hoist_proto::spec::ProjectEvent;
 use tokio::sync::mpsc;
 
+pub(super) use self::halt::RunningStarts;
 use super::{ControlApi, ControlError, EventStream, watch::OperationFailure, watch::ProgressWatcher};
 
 /// How many lines may wait for a slow client before the request has to wait as well.

@@ -8,7 +8,8 @@ use std::{
 use futures_util::future::join_all;
 use hoist_compose::model::{self, DependencySelection, Project};
 use hoist_convert::{
-    ConversionInputs, DesiredProject, convert, local_file_sources, needed_files, pre_start, read_secret_file,
+    ConversionInputs, DesiredProject, convert, has_legacy_defaults, host_files, local_file_sources, needed_files,
+    pre_start, read_secret_file,
 };
 use hoist_proto::id::NodeId;
 use hoist_proto::spec::{
@@ -18,6 +19,7 @@ use hoist_proto::spec::{
 use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
 
+use super::one_machine;
 use crate::control::{
     ControlApi, ControlError, RequiredImage,
     plan::{PlanningFacts, PreparedPlan, plan},
@@ -35,6 +37,8 @@ pub(super) struct PreparedUpRequest {
     /// The images that no pull may replace: those just built or recent enough, and those whose default name refers to no
     /// registry.
     local: BTreeSet<String>,
+    /// Warnings about keys that have no effect, by service.
+    ignored_keys: BTreeMap<String, Vec<String>>,
 }
 
 impl ControlApi {
@@ -73,6 +77,14 @@ impl ControlApi {
             };
             inputs.files.insert(path, bytes);
         }
+        let local_files = host_files(&project, &inputs).await;
+        // In a cluster, all tasks of a release must have the same content, on whichever node they run.
+        if !options.stack && !self.inner.store.view(is_cluster) {
+            inputs.host_files.clone_from(&local_files);
+        }
+        inputs.legacy_defaults = self.project(name).is_ok_and(|existing| has_legacy_defaults(&existing));
+        inputs.env_files = request.inputs.iter().flat_map(|given| given.env_files.clone()).collect();
+        let containers = self.inner.images.containers(name).await.unwrap_or_default();
         let mut known = PlanningFacts {
             node: Some(self.inner.node.clone()),
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
@@ -80,8 +92,8 @@ impl ControlApi {
             file_images: self.find_sent_files(request.sent_files.as_ref(), request.passed_by.as_ref()).await,
             sent_files: request.sent_files,
             inputs: request.inputs,
-            file_sources: local_file_sources(&project, &inputs).await,
-            network_counts: self.inner.images.network_counts(name).await,
+            file_sources: local_file_sources(&project, &local_files),
+            containers: containers.into_iter().map(|container| (container.id.clone(), container)).collect(),
             ..PlanningFacts::default()
         };
         for service in project.services.values() {
@@ -98,7 +110,10 @@ impl ControlApi {
         let mut desired = convert(&project, &chosen, &inputs).map_err(ControlError::Invalid)?;
         if options.stack {
             desired.label_as_stack();
+        } else if !self.inner.store.view(is_cluster) {
+            known.ignored.extend(self.inner.store.view(|tables| one_machine::adapt(tables, &project, &mut desired)));
         }
+        self.keep_earlier_hashes(&project, &mut desired);
         self.keep_followed_images(&mut desired, &mut known).await;
         for image in mounted_images(&desired) {
             known.images.extend(self.inner.images.find(image).await.map(|id| (image.to_owned(), id)));
@@ -114,6 +129,8 @@ impl ControlApi {
             }
         }
         self.note_exposed_ports(&desired, &mut known).await;
+        let volumes = desired.volumes.iter().filter_map(|wanted| self.inner.images.volume(&wanted.spec.name));
+        known.volumes = volumes.map(|volume| (volume.name.clone(), volume)).collect();
         let builds = || project.services.values().filter(|service| service.build.is_some());
         let buildable = builds().map(|service| project.image_of(service)).collect();
         let unnamed = builds().filter(|service| service.image.is_none()).map(|service| project.image_of(service));
@@ -121,7 +138,16 @@ impl ControlApi {
         if options.pull.is_none() {
             local.extend(self.recent_images(&project).await);
         }
-        Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials, buildable, local })
+        let ignored_keys = project.ignored_keys();
+        Ok(PreparedUpRequest {
+            desired,
+            options,
+            known,
+            credentials: request.credentials,
+            buildable,
+            local,
+            ignored_keys,
+        })
     }
 
     /// Returns the images that are younger than the intervals of their pull policies, such as `weekly`.
@@ -168,6 +194,19 @@ impl ControlApi {
             images.extend(found.map(|image| (files.image.clone(), image)));
         }
         images
+    }
+
+    /// Leaves an unchanged service with the hash that an earlier release has given it, so that it is not recreated.
+    fn keep_earlier_hashes(&self, project: &Project, desired: &mut DesiredProject) {
+        for wanted in &mut desired.services {
+            let Ok(there) = self.service(&wanted.spec.name) else { continue };
+            let (Some(stored), Some(origin)) = (&there.spec.compose, &mut wanted.spec.compose) else { continue };
+
+            let earlier = project.services.get(&wanted.key).map(|service| project.config_hash_before_0_8(service));
+            if earlier.as_ref() == Some(&stored.config_hash) {
+                origin.config_hash.clone_from(&stored.config_hash);
+            }
+        }
     }
 
     /// Leaves a service at the image to which it has followed, as long as its file names the one that it started from.
@@ -233,6 +272,9 @@ impl ControlApi {
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
         self.check_replacements(&planned)?;
+        for message in self.ignored_settings(&prepared.desired, &prepared.ignored_keys, &planned).await {
+            let _ = events.send(ProjectEvent::Warning { message }).await;
+        }
         let mut sent = prepared.known.sent_files.iter().flatten();
         if let Some((path, _)) = sent.find(|(_, files)| !prepared.known.file_images.contains_key(&files.image)) {
             return Err(ControlError::invalid(format!("the files of {path} have not arrived; run the command again")));

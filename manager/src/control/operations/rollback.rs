@@ -40,6 +40,7 @@ impl ControlApi {
         options: &RollbackOptions,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(project).await?;
         self.project(project)?;
         let revision = self.inner.store.view(|tables| choose(tables, project, options.revision))?;
         let refused =

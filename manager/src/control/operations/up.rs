@@ -1,6 +1,6 @@
 //! `up`, `create` and their plan.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::{
     id::ServiceId,
@@ -13,18 +13,32 @@ use tokio::sync::mpsc;
 
 use super::{lifecycle::chosen, prepare::PreparedUpRequest};
 use crate::control::{
-    ControlApi, ControlError, EventStream, data_notices, devices,
+    ControlApi, ControlError, EventStream, adoption, data_notices, devices,
     plan::{PreparedPlan, plan},
-    watch::{OperationFailure, ProgressWatcher, all_gone, all_published, all_up, ready},
+    watch::{
+        OperationFailure, OperationProgress, ProgressWatcher, all_accepted, all_gone, all_published, all_up, ready,
+    },
 };
-use crate::{jobs::replicas, placement::checkpoints, revisions, tasks};
+use crate::{jobs::replicas, networks::is_cluster, placement::checkpoints, revisions, tasks};
+
+/// How long `up` waits to learn whether a release that has started is rolled back.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
     #[hoist_toolbox::boxed]
     pub async fn plan(&self, name: &str, request: UpRequest) -> Result<Plan, ControlError> {
         let prepared = self.prepare(name, request).await?;
-        Ok(self.preview(&prepared)?.plan)
+        if self.inner.store.view(is_cluster) {
+            return Ok(self.preview(&prepared)?.plan);
+        }
+
+        let found: Vec<_> = prepared.known.containers.values().cloned().collect();
+        let planned = self.inner.store.try_out(|tx| {
+            adoption::record(tx, name, &self.inner.node, &found)?;
+            plan(tx, &prepared.desired, &prepared.options, &prepared.known)
+        });
+        Ok(planned.await??.plan)
     }
 
     /// Returns the mounts of the services of which `up` would start a container, or finds one that does not run.
@@ -63,8 +77,10 @@ impl ControlApi {
         request: UpRequest,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
+        self.adopt_containers(name).await?;
+        let request = self.remove_outdated_volumes(name, request, events).await?;
         let mut prepared = self.prepare(name, request).await?;
-        self.fetch(&mut prepared, events).await?;
+        self.unless_interrupted(events, self.fetch(&mut prepared, events)).await?;
         if self.inner.store.view(|tables| tables.claims().by(RecordIndex::Project, name).next().is_some()) {
             let preview = self.preview(&prepared)?;
             let mounts = self.planned_mounts(&prepared, &preview.plan);
@@ -152,8 +168,9 @@ impl ControlApi {
             watcher.record_baseline(tx, ids.iter().cloned());
             Ok::<_, ControlError>(())
         });
+        let before = self.services_of(&planned.plan.project);
         marked.await?;
-        watcher.watch_until(|tables, _| all_gone(tables, &ids)).await
+        self.follow_ending(&before, events, watcher.watch_until(|tables, _| all_gone(tables, &ids))).await
     }
 
     /// Reports the progress of a plan that has been written.
@@ -173,17 +190,56 @@ impl ControlApi {
         let (healthy, limit) = (options.wait, options.wait_timeout);
         self.watch_up(&mut watcher, &services, healthy, limit).await?;
         watcher.watch_until(|tables, _| all_gone(tables, &removed)).await?;
+        self.await_verdicts(&mut watcher, &services).await?;
         self.report_ready(&services, events).await;
         Ok(())
     }
 
-    /// Watches until all services are up, or the time limit has passed.
+    /// Watches until all services are up, or the time limit has passed. What has not started by a failure stays stopped.
     pub(super) async fn watch_up(
         &self,
         watcher: &mut ProgressWatcher,
         services: &[ServiceId],
         healthy: bool,
-        limit: Option<std::time::Duration>,
+        limit: Option<Duration>,
+    ) -> Result<(), OperationFailure> {
+        let start = self.inner.starts.begin(services);
+        let events = watcher.events.clone();
+        let outcome = self.unless_interrupted(&events, self.wait_until_up(watcher, services, healthy, limit)).await;
+        drop(start);
+
+        if outcome.is_err() {
+            self.halt_start(watcher, services).await?;
+        }
+        outcome
+    }
+
+    /// Waits a little for the updates that may yet be rolled back, and names those that take longer.
+    async fn await_verdicts(
+        &self,
+        watcher: &mut ProgressWatcher,
+        services: &[ServiceId],
+    ) -> Result<(), OperationFailure> {
+        let since = watcher.began;
+        let verdicts = watcher.watch_until(|tables, _| all_accepted(tables, services, since));
+        if let Ok(outcome) = tokio::time::timeout(VERDICT_TIMEOUT, verdicts).await {
+            return outcome;
+        }
+
+        if let OperationProgress::Pending(message) =
+            self.inner.store.view(|tables| all_accepted(tables, services, since))
+        {
+            let _ = watcher.events.send(ProjectEvent::Warning { message }).await;
+        }
+        Ok(())
+    }
+
+    async fn wait_until_up(
+        &self,
+        watcher: &mut ProgressWatcher,
+        services: &[ServiceId],
+        healthy: bool,
+        limit: Option<Duration>,
     ) -> Result<(), OperationFailure> {
         watcher.await_health(services, healthy);
         let mut missing = String::new();

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
+    config_hash,
     id::NetworkId,
-    label::CONFIG_HASH,
+    label::{COMPOSE_VERSION, CONFIG_HASH, STACK},
     spec::{
         ClusterNetwork, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind, ServiceSpec, Task, TaskState,
     },
@@ -137,7 +138,8 @@ fn check_users_are_recreated(planner: &ProjectPlanner<'_>, network: &ClusterNetw
 fn check_subnets_are_free(planner: &ProjectPlanner<'_>, spec: &NetworkSpec) -> Result<(), ControlError> {
     let subnets = |spec: &NetworkSpec| -> Vec<IpNet> {
         let pools = spec.ipam.pools.iter().filter(|_| matches!(spec.driver.as_str(), "" | "bridge"));
-        let given = pools.filter_map(|pool| pool.subnet.as_ref()?.parse::<IpNet>().ok());
+        let used = pools.filter(|pool| spec.unused_pools().all(|unused| unused != *pool));
+        let given = used.filter_map(|pool| pool.subnet.as_ref()?.parse::<IpNet>().ok());
         given.filter(|subnet| !subnet.addr().is_unspecified()).collect()
     };
     // In a cluster, the two bridges may be on different nodes.
@@ -165,7 +167,7 @@ fn recreate_cause(
     wanted: &NetworkSpec,
     fitted: &NetworkSpec,
 ) -> Option<&'static str> {
-    if there.labels.get(CONFIG_HASH) != wanted.labels.get(CONFIG_HASH) {
+    if has_changed(there, wanted) {
         return Some("its definition changed");
     }
     if there.driver == fitted.driver {
@@ -178,6 +180,23 @@ fn recreate_cause(
         (true, true) => Some("the network must now span several nodes"),
         (false, _) => Some("its definition changed"),
     }
+}
+
+/// Returns whether a network's definition has changed. A change of the driver alone may go unnoticed.
+fn has_changed(there: &NetworkSpec, wanted: &NetworkSpec) -> bool {
+    if !config_hash::is_legacy(&there.labels) {
+        return there.labels.get(CONFIG_HASH) != wanted.labels.get(CONFIG_HASH);
+    }
+
+    let definition = |spec: &NetworkSpec| {
+        let mut spec = spec.clone();
+        spec.labels.retain(|label, _| ![COMPOSE_VERSION, CONFIG_HASH, STACK].contains(&label.as_str()));
+        // `fit` may have set these two in the record.
+        spec.driver.clear();
+        spec.attachable |= wanted.driver.is_empty();
+        spec
+    };
+    definition(there) != definition(wanted)
 }
 
 /// Makes a network without a driver span nodes, if the cluster is open for other nodes to join.

@@ -5,26 +5,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_convert::DesiredService;
 use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
-    label::{COMPOSE_VERSION, CONFIG_HASH},
     protocol::Protocol,
     spec::{
-        ContainerSpec, FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, SentFiles,
-        Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, Service, ServiceLifecycle,
+        ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 use hoist_store::Tables;
 
-use super::{ProjectPlanner, containers::ContainerSteps, sent_files};
+use super::{
+    ProjectPlanner,
+    containers::ContainerSteps,
+    existing,
+    recreation::{Replacement, replacement, without_recreating},
+    sent_files,
+};
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
     placement, protocol_version, routes,
+    tasks::newest_by_slot,
 };
 
 const DEFAULT_ROUTE_PORT: u16 = 80;
 
 /// Marks the id of a mounted image among the things that a task is bound to.
-const MOUNTED_IMAGE_PREFIX: &str = "image ";
+pub(super) const MOUNTED_IMAGE_PREFIX: &str = "image ";
 
 /// Plans every service, dependencies first.
 pub(super) fn plan(
@@ -51,6 +57,7 @@ pub(super) fn plan(
     for (wanted, mut spec) in desired.services.iter().zip(specs) {
         spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
         spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
+        super::volumes::keep_mounted(planner, wanted, &mut spec);
         bind(planner, wanted, &mut spec, files, &hashes);
         sent_files::apply(planner, &wanted.key, &mut spec)?;
         bind_routes(planner, &mut spec, files).map_err(ControlError::Refused)?;
@@ -155,6 +162,13 @@ fn bind(
             origin.replicas_in_file = Some(replicas);
         }
     }
+    // The services of one command start in order, whatever it leaves out.
+    let is_selected = |name: &String| planner.desired.services.iter().any(|other| other.spec.name == *name);
+    for dependency in
+        spec.depends_on.iter_mut().filter(|dependency| options.no_deps && is_selected(&dependency.service))
+    {
+        dependency.own = true;
+    }
     spec.start_alone = options.no_deps;
     spec.stop_timeout = options.timeout;
     if let Some(pull) = options.pull {
@@ -234,39 +248,61 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
         (true, _) | (false, ServiceLifecycle::Running) => ServiceLifecycle::Running,
         (false, _) => ServiceLifecycle::Created,
     };
-    let tasks = current(planner, &there);
-    let cause = recreate_cause(planner, wanted, &there, &mut spec, &tasks);
-    if planner.options.no_recreate && !tasks.values().all(|task| planner.known.lacks_container_of(task)) {
-        if slots(spec.mode) > slots(there.spec.mode) && spec_hash(&spec) != there.spec_hash {
-            planner.warn(format!(
-                "the new containers of service {:?} get its running definition; run \"hoist up\" to apply the changes",
-                wanted.key
-            ));
-        }
-        keep_definition(&mut spec, &there.spec);
+
+    let all = newest_by_slot(planner.tables, &there.id);
+    let mut vacant = existing::vacant_slots(planner, &there, &spec, &all);
+    if !vacant.is_empty() && is_named_by_others(planner, wanted) {
+        vacant.clear();
     }
+    if let Some(origin) = &mut spec.compose {
+        origin.vacant_slots = vacant;
+    }
+    let (tasks, surplus): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.into_iter().partition(|(slot, _)| spec.has_slot(*slot, slots(spec.mode)));
+
+    let replacement = match planner.options.no_recreate {
+        true => without_recreating(planner, wanted, &there, &mut spec, &tasks),
+        false => replacement(planner, wanted, &there, &mut spec, &tasks),
+    };
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
+    let replaces_all = changed && replacement.kept.is_empty();
     spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
-    if changed && !running {
+    if replaces_all && !running {
         spec.lifecycle = ServiceLifecycle::Created;
     }
     if changed {
         if there.previous.is_none() || is_worth_returning_to(planner, &there) {
             service.previous = Some(Box::new(with_exact_image(&there.spec, &tasks)));
         }
-        service.update = Some(UpdateStatus {
+        service.update = replaces_all.then(|| UpdateStatus {
             state: UpdateState::Updating,
             // The write happens slightly later, and its timestamp is the one that counts.
             started: there.meta.updated,
             completed: None,
-            message: cause.clone().unwrap_or_default(),
+            message: replacement.cause.clone().unwrap_or_default(),
         });
+    } else {
+        // The containers stay, and with them the engine's policy for their restart.
+        spec.task.container.restart = there.spec.task.container.restart;
     }
+
+    let writes = &mut planner.planned.writes;
+    for (slot, task) in &tasks {
+        match (changed, replacement.kept.contains(slot)) {
+            (true, true) => writes.keep.push(task.id.clone()),
+            (false, false) => writes.outdated.push(task.id.clone()),
+            _ => {}
+        }
+    }
+
     service.spec_hash = hash;
     service.spec = spec;
-    let cause = changed.then(|| cause.unwrap_or_else(|| "the definition changed".into()));
-    containers(planner, wanted, &service, &tasks, cause.as_deref());
+    containers(planner, wanted, &service, &tasks, &replacement);
+    for task in surplus.values() {
+        let cause = format!("scaled to {}", slots(service.spec.mode));
+        planner.step(PlanAction::Remove, ResourceKind::Container, &task.name, Some(&wanted.key), &cause);
+    }
     planner.planned.services.push(service.id.clone());
     if service != *there {
         planner.planned.writes.services.push(service.clone());
@@ -296,97 +332,7 @@ fn with_exact_image(spec: &ServiceSpec, tasks: &BTreeMap<u32, &Task>) -> Service
     spec
 }
 
-/// Names the settings of the container that differ, without their values: these may be passwords.
-fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String> {
-    let [before, after] = [before, after].map(|spec| {
-        let mut spec = spec.clone();
-        spec.labels.remove(CONFIG_HASH);
-        spec.labels.remove(COMPOSE_VERSION);
-        serde_json::to_value(spec).unwrap_or_default()
-    });
-    let keys = [&before, &after].into_iter().filter_map(|spec| spec.as_object()).flat_map(|spec| spec.keys());
-    keys.filter(|key| before[key] != after[key]).cloned().collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-/// Returns why the service's containers are recreated, if they are. May increment `force_update`.
-fn recreate_cause(
-    planner: &ProjectPlanner<'_>,
-    wanted: &DesiredService,
-    there: &Service,
-    spec: &mut ServiceSpec,
-    tasks: &BTreeMap<u32, &Task>,
-) -> Option<String> {
-    let options = planner.options;
-    if options.no_recreate {
-        return None;
-    }
-    let forced =
-        if wanted.chosen { options.force_recreate || options.renew_anon_volumes } else { options.always_recreate_deps };
-    if forced {
-        spec.task.force_update += 1;
-        return Some("recreation was requested".into());
-    }
-    let now = &there.spec.task;
-    let hash = |spec: &ServiceSpec| spec.compose.as_ref().map(|origin| origin.config_hash.clone());
-    if hash(spec) != hash(&there.spec) {
-        let settings = changed_settings(&now.container, &spec.task.container);
-        let details = if settings.is_empty() { String::new() } else { format!(": {}", settings.join(", ")) };
-        return Some(format!("the configuration changed{details}"));
-    }
-    if spec.task.route_port != now.route_port {
-        return Some("the port of its route changed".into());
-    }
-    if spec.task.networks != now.networks {
-        return Some("a network changed".into());
-    }
-    if spec.task.volumes != now.volumes {
-        return Some("a volume changed".into());
-    }
-    for (prefix, why) in
-        [(SentFiles::REPOSITORY, "a mounted file changed"), (MOUNTED_IMAGE_PREFIX, "a mounted image changed")]
-    {
-        let is_of_kind = |name: &&String| name.starts_with(prefix);
-        if !spec.task.bound_to.iter().filter(is_of_kind).eq(now.bound_to.iter().filter(is_of_kind)) {
-            return Some(why.into());
-        }
-    }
-    if spec.task.bound_to != now.bound_to {
-        return Some("a secret, a config or a service that it shares a namespace with changed".into());
-    }
-    let networks: BTreeSet<_> = now.container.networks.iter().map(|attachment| &attachment.network).collect();
-    let current = tasks.values().filter(|task| task.spec_hash == there.spec_hash);
-    let mut counts = current.filter_map(|task| planner.known.network_counts.get(task.status.container_id.as_ref()?));
-    if counts.any(|count| *count < networks.len()) {
-        spec.task.force_update += 1;
-        return Some("a container was disconnected from a network".into());
-    }
-    let image = planner.known.images.get(&spec.task.container.image)?;
-    let other = tasks.values().filter_map(|task| task.status.image_id.as_ref()).find(|id| *id != image)?;
-    spec.task.force_update += 1;
-    let short = |id: &str| id.trim_start_matches("sha256:").chars().take(12).collect::<String>();
-    Some(format!("the image changed from {} to {}", short(other), short(image)))
-}
-
-/// Keeps all settings whose change would recreate tasks, for `--no-recreate`.
-fn keep_definition(spec: &mut ServiceSpec, there: &ServiceSpec) {
-    spec.task = there.task.clone();
-    spec.compose.clone_from(&there.compose);
-}
-
-/// Returns the newest task of each slot, without those that are being removed.
-fn current<'a>(planner: &ProjectPlanner<'a>, service: &Service) -> BTreeMap<u32, &'a Task> {
-    let mut newest: BTreeMap<u32, &Task> = BTreeMap::new();
-    for task in planner.tables.tasks_of(&service.id).filter(|task| task.desired != TaskState::Remove) {
-        let key = |task: &Task| (task.desired <= TaskState::Running, task.meta.created, task.meta.version);
-        let slot = newest.entry(task.slot.max(1)).or_insert(task);
-        if key(task) > key(slot) {
-            *slot = task;
-        }
-    }
-    newest
-}
-
-fn slots(mode: ServiceMode) -> u32 {
+pub(super) fn slots(mode: ServiceMode) -> u32 {
     match mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
@@ -401,7 +347,7 @@ fn containers(
     wanted: &DesiredService,
     service: &Service,
     tasks: &BTreeMap<u32, &Task>,
-    recreate: Option<&str>,
+    replacement: &Replacement,
 ) {
     let count = slots(service.spec.mode);
     let running = !planner.options.no_start;
@@ -409,13 +355,20 @@ fn containers(
     let job = matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob);
     let missing = if tasks.is_empty() { "it does not exist".to_owned() } else { format!("scaled to {count}") };
     let mut steps = ContainerSteps::new(service, &wanted.key, count);
-    let mut next = 1;
-    for (&slot, task) in tasks.iter().take_while(|(slot, _)| **slot <= count) {
-        steps.add(next, slot - 1, PlanAction::Create, &missing);
-        next = slot.saturating_add(1);
+    for slot in service.spec.slots(count) {
+        let Some(task) = tasks.get(&slot) else {
+            steps.add(slot, slot, PlanAction::Create, &missing);
+            continue;
+        };
+
         let state = task.status.state;
-        if let Some(cause) = recreate {
-            steps.add(slot, slot, PlanAction::Recreate, cause);
+        if !replacement.kept.contains(&slot) {
+            steps.add(
+                slot,
+                slot,
+                PlanAction::Recreate,
+                replacement.cause.as_deref().unwrap_or("the definition changed"),
+            );
         } else if running && job && state == TaskState::Complete {
             steps.add(slot, slot, PlanAction::Keep, "it has completed");
         } else if running && state.is_final() || state == TaskState::Rejected {
@@ -433,14 +386,7 @@ fn containers(
             steps.add(slot, slot, PlanAction::Keep, "it is up to date");
         }
     }
-    steps.add(next, count, PlanAction::Create, &missing);
     planner.planned.plan.steps.extend(steps.finish());
-    let surplus: Vec<String> =
-        tasks.iter().filter(|(slot, _)| **slot > count).map(|(_, task)| task.name.clone()).collect();
-    for name in surplus {
-        let cause = format!("scaled to {count}");
-        planner.step(PlanAction::Remove, ResourceKind::Container, &name, Some(&wanted.key), &cause);
-    }
 }
 
 /// Refuses `undo_data` for a volume that another service mounts, whose writes a restore would undo too.

@@ -1,11 +1,16 @@
 //! Plans a project's volumes.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
+use hoist_convert::{DesiredResource, DesiredService};
 use hoist_proto::{
     id::VolumeId,
+    label::CONFIG_HASH,
     protocol::Protocol,
-    spec::{BackupPolicy, ClusterVolume, PlanAction, RecordMeta, ResourceKind, Task, VolumeSpec},
+    spec::{
+        BackupPolicy, ClusterVolume, Mount, MountKind, PlanAction, RecordMeta, ResourceKind, ServiceLifecycle,
+        ServiceSpec, Task, TaskState, VolumeSpec,
+    },
 };
 
 use super::ProjectPlanner;
@@ -32,7 +37,7 @@ fn definition(spec: &VolumeSpec) -> VolumeSpec {
     definition
 }
 
-/// Plans the volumes. A volume whose definition changed is kept, so that its data is not lost.
+/// Plans the volumes. A volume whose definition changed is kept with its data, unless the user has agreed.
 pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
@@ -149,18 +154,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                 there.id.clone()
             }
             Some(there) => {
-                if definition(&there.spec) != definition(&wanted.spec) {
-                    planner.warn(format!(
-                        "volume {name:?} exists with a different definition and is kept as it is, with its data; \
-                         remove it to have it recreated"
-                    ));
-                }
-                let mut kept = ClusterVolume { removing: false, ..(*there).clone() };
-                kept.spec.take_settings(&wanted.spec.labels);
-                if kept != *there {
-                    planner.planned.writes.volumes.push(kept);
-                }
-                planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");
+                plan_existing(planner, &there, wanted);
                 there.id.clone()
             }
         };
@@ -168,4 +162,99 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         ids.insert(wanted.key.clone(), id);
     }
     Ok(ids)
+}
+
+/// Returns what determines where a volume's files are. Options compare as paths, because Docker Compose keeps the trailing
+/// slash of a device.
+fn storage(spec: &VolumeSpec) -> (&str, Vec<(&String, &Path)>) {
+    let driver = if spec.driver.is_empty() { "local" } else { &spec.driver };
+    (driver, spec.driver_options.iter().map(|(name, value)| (name, Path::new(value))).collect())
+}
+
+/// Plans a volume that the project already has.
+fn plan_existing(planner: &mut ProjectPlanner<'_>, there: &ClusterVolume, wanted: &DesiredResource<VolumeSpec>) {
+    let name = &wanted.spec.name;
+    let known = planner.known;
+    let is_only_here = there.nodes.iter().all(|node| known.node.as_ref() == Some(node));
+    let actual = known.volumes.get(name).filter(|_| is_only_here);
+
+    // Another tool may have recreated it since it was recorded. One that was created by hand is used as it is.
+    let is_handmade = actual.is_some_and(|actual| !actual.labels.contains_key(CONFIG_HASH));
+    let mut kept = ClusterVolume { removing: false, ..there.clone() };
+    if let Some(actual) = actual.filter(|actual| !is_handmade && storage(actual) != storage(&there.spec)) {
+        kept.spec = if storage(actual) == storage(&wanted.spec) { &wanted.spec } else { actual }.clone();
+    }
+    kept.spec.take_settings(&wanted.spec.labels);
+
+    let needs_new_volume = storage(&kept.spec) != storage(&wanted.spec) && !is_handmade && !is_template(name);
+    let is_agreed = planner.options.recreate_volumes && !planner.options.no_recreate;
+    let remedy = match needs_new_volume.then(|| users(planner, there)) {
+        Some(Ok(users)) if is_agreed => {
+            let cause = "its driver or options changed; the containers that mount it are recreated too";
+            planner.step(PlanAction::Recreate, ResourceKind::Volume, name, None, cause);
+            planner.planned.outdated_volumes.insert(there.id.clone(), users);
+            return;
+        }
+        Some(Ok(_)) => "run \"hoist up -y\" to have it recreated without that data".to_owned(),
+        Some(Err(other)) => format!("\"hoist up -y\" recreates it only together with service {other}, which mounts it"),
+        None => "remove it to have it recreated".to_owned(),
+    };
+
+    if definition(&kept.spec) != definition(&wanted.spec) {
+        planner.warn(format!(
+            "volume {name:?} exists with a different definition and is kept as it is, with its data; {remedy}"
+        ));
+    }
+    if kept != *there {
+        planner.planned.writes.volumes.push(kept);
+    }
+    planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");
+}
+
+/// Returns the keys of the services whose containers must go with a volume, or the name of one that this request would not
+/// bring back.
+fn users(planner: &ProjectPlanner<'_>, volume: &ClusterVolume) -> Result<Vec<String>, String> {
+    let mounts_it = |spec: &ServiceSpec| {
+        let mut mounted = spec.task.container.mounts.iter().filter_map(Mount::named_volume);
+        spec.lifecycle != ServiceLifecycle::Removed && mounted.any(|name| name == volume.spec.name)
+    };
+    let (stored, desired) = (planner.tables.services(), &planner.desired.services);
+    let is_desired = |spec: &ServiceSpec| desired.iter().any(|wanted| wanted.spec.name == spec.name);
+    if let Some(other) = stored.iter().find(|service| mounts_it(&service.spec) && !is_desired(&service.spec)) {
+        return Err(other.spec.name.clone());
+    }
+
+    // Dependencies come first, so one pass also finds those with `volumes_from` or a shared namespace.
+    let mut keys = Vec::new();
+    for wanted in desired {
+        let is_bound = wanted.bound_to.iter().any(|other| keys.contains(other));
+        if stored.named(&wanted.spec.name).is_some_and(|service| is_bound || mounts_it(&service.spec)) {
+            keys.push(wanted.key.clone());
+        }
+    }
+    Ok(keys)
+}
+
+/// Gives an anonymous mount the named volume that the service's containers have at its path, as Compose does. Since the
+/// service then names the volume, it is claimed, placed and backed up as before.
+pub(super) fn keep_mounted(planner: &ProjectPlanner<'_>, wanted: &DesiredService, spec: &mut ServiceSpec) {
+    let (tables, options) = (planner.tables, planner.options);
+    let Some(there) = tables.services().named(&spec.name) else { return };
+    let has_container = |task: &Task| task.desired != TaskState::Remove && !planner.known.lacks_container_of(task);
+    let is_renewed = options.renew_anon_volumes && wanted.chosen;
+    if options.stack || is_renewed || !tables.tasks_of(&there.id).any(|task| has_container(task)) {
+        return;
+    }
+
+    let mounts = spec.task.container.mounts.iter_mut();
+    for mount in mounts.filter(|mount| mount.kind == MountKind::Volume && mount.named_volume().is_none()) {
+        let has_target = |before: &&Mount| Path::new(&before.target) == Path::new(&mount.target);
+        let Some(before) = there.spec.task.container.mounts.iter().find(has_target) else { continue };
+        let Some(volume) = before.named_volume().and_then(|name| tables.volumes().named(name)) else { continue };
+
+        *mount = Mount { read_only: mount.read_only, ..before.clone() };
+        if !spec.task.volumes.contains(&volume.id) {
+            spec.task.volumes.push(volume.id.clone());
+        }
+    }
 }

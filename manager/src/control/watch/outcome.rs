@@ -63,11 +63,8 @@ fn service_up(
     {
         return OperationProgress::Failed(format!("the update of service {name:?} is paused: {}", update.message));
     }
-    if let Some(why) = rolled_back(service, since) {
-        return OperationProgress::Failed(format!(
-            "service {name:?} was rolled back to image {}: {why}; see \"hoist service ps --no-trunc {}\"",
-            service.spec.task.container.image, service.spec.name
-        ));
+    if let Some(message) = rolled_back(service, since) {
+        return OperationProgress::Failed(message);
     }
     let is_current = |task: &Task| {
         (task.spec_hash == service.spec_hash || tasks::is_held_by_pause(tables, task))
@@ -147,11 +144,40 @@ fn runs_to_completion_since(tables: &Tables, dependency: &ServiceDependency, sin
 }
 
 /// Returns why an update that began after `since` was rolled back, if that happened.
-fn rolled_back(service: &Service, since: Timestamp) -> Option<&str> {
+fn rolled_back(service: &Service, since: Timestamp) -> Option<String> {
     let update = service.update.as_ref().filter(|update| update.started >= since)?;
     let undone = matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted);
     let why = update.message.strip_prefix("rollback completed: ").unwrap_or(&update.message);
-    undone.then_some(why)
+    undone.then(|| {
+        format!(
+            "service {:?} was rolled back to image {}: {why}; see \"hoist service ps --no-trunc {}\"",
+            tasks::short_name(service),
+            service.spec.task.container.image,
+            service.spec.name
+        )
+    })
+}
+
+/// Checks whether the updates on one machine that a failure would roll back have ended.
+pub(crate) fn all_accepted(tables: &Tables, services: &[ServiceId], since: Timestamp) -> OperationProgress {
+    let mut progress = OperationProgress::Done;
+    for service in services.iter().filter_map(|id| tables.services().get(id)) {
+        if let Some(message) = rolled_back(service, since) {
+            return OperationProgress::Failed(message);
+        }
+
+        let spec = &service.spec;
+        if may_be_rolled_back(service)
+            && spec.lifecycle == ServiceLifecycle::Running
+            && tasks::is_on_one_machine(tables, spec)
+        {
+            progress = OperationProgress::Pending(format!(
+                "the update of service {:?} is still monitored, and is rolled back if it fails; see \"hoist compose ps\"",
+                tasks::short_name(service)
+            ));
+        }
+    }
+    progress
 }
 
 /// Returns whether a task's failure counts towards the update in progress: the orchestrator decides whether to roll
@@ -161,8 +187,11 @@ fn is_rolled_back(service: &Service, task: &Task) -> bool {
     let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected)
         || status.health == HealthState::Unhealthy
         || status.is_restarting();
-    failed
-        && service.previous.is_some()
+    failed && may_be_rolled_back(service)
+}
+
+fn may_be_rolled_back(service: &Service) -> bool {
+    service.previous.is_some()
         && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
         && tasks::update_config(service).failure_action == FailureAction::Rollback
 }
@@ -192,6 +221,9 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
                     "container {name} has exited {count} times before it became healthy"
                 )),
             }
+        }
+        TaskState::Running if tasks::restarts_for(tables, service, task).is_some() && !service.spec.mode.is_job() => {
+            OperationProgress::Pending(format!("container {name} is being restarted"))
         }
         TaskState::Running if awaits_ports(task) => publishing(task),
         TaskState::Running => match status.health {

@@ -99,5 +99,5 @@ fn load_recorded_files(context: &Context, args: &ProjectArgs, summary: &ProjectS
 
     let args = ProjectArgs { files, project_directory: Some(PathBuf::from(&summary.working_dir)), ..args.clone() };
     let options = LoadOptions { faults: ServiceErrorPolicy::PassOver, ..project::options(context, &args).ok()? };
-    Some(hoist_compose::load(&options).ok()?.project.without_unused_resources())
+    Some(hoist_compose::load_with(&options, &crate::compose::git::GitFiles).ok()?.project.without_unused_resources())
 }

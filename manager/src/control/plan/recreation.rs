@@ -1,0 +1,152 @@
+//! Decides which containers of an existing service are recreated, and why.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hoist_convert::DesiredService;
+use hoist_proto::{
+    label::{COMPOSE_VERSION, CONFIG_HASH},
+    spec::{ComposeOrigin, ContainerSpec, SentFiles, Service, ServiceSpec, Task},
+};
+
+use super::{
+    ProjectPlanner, existing,
+    service::{MOUNTED_IMAGE_PREFIX, slots},
+};
+use crate::{control::adoption::is_stand_in, hash::spec_hash, tasks::is_on_one_machine};
+
+/// Which of a service's containers stay, and why the others are recreated.
+pub(super) struct Replacement {
+    pub(super) kept: BTreeSet<u32>,
+    pub(super) cause: Option<String>,
+}
+
+/// Decides which containers are recreated. May increment `force_update`.
+pub(super) fn replacement(
+    planner: &ProjectPlanner<'_>,
+    wanted: &DesiredService,
+    there: &Service,
+    spec: &mut ServiceSpec,
+    tasks: &BTreeMap<u32, &Task>,
+) -> Replacement {
+    let options = planner.options;
+    let is_forced =
+        if wanted.chosen { options.force_recreate || options.renew_anon_volumes } else { options.always_recreate_deps };
+    if is_forced {
+        spec.task.force_update += 1;
+        return Replacement { kept: BTreeSet::new(), cause: Some("recreation was requested".into()) };
+    }
+
+    let mut own = tasks.clone();
+    own.retain(|_, task| task.adopted.is_none() || planner.known.container_of(task).is_none());
+    let cause = recreate_cause(planner, there, spec, &own);
+    let (mut kept, outdated) = existing::compare_adopted(planner, there, spec, tasks);
+    if spec_hash(spec) != there.spec_hash {
+        return Replacement { kept, cause };
+    }
+
+    kept.extend(own.keys());
+    if kept.is_empty() && !outdated.is_empty() {
+        spec.task.force_update += 1;
+    }
+    Replacement { kept, cause: Some("the container does not match the definition".into()) }
+}
+
+/// Keeps the existing containers. On one machine, additional ones get the new definition.
+pub(super) fn without_recreating(
+    planner: &mut ProjectPlanner<'_>,
+    wanted: &DesiredService,
+    there: &Service,
+    spec: &mut ServiceSpec,
+    tasks: &BTreeMap<u32, &Task>,
+) -> Replacement {
+    let all = Replacement { kept: tasks.keys().copied().collect(), cause: None };
+    let is_changed = spec_hash(spec) != there.spec_hash;
+    if tasks.values().all(|task| planner.known.lacks_container_of(task)) {
+        return if is_changed { Replacement { kept: BTreeSet::new(), cause: None } } else { all };
+    }
+
+    // With `undo_data`, a new release must not write to the data before that has been saved.
+    let can_mix = is_on_one_machine(planner.tables, spec)
+        && tasks.values().all(|task| planner.known.container_of(task).is_some())
+        && !spec.follow.as_ref().is_some_and(|policy| policy.undoes_data);
+    let grows = slots(spec.mode) > slots(there.spec.mode);
+    if can_mix && (grows || is_stand_in(&there.spec)) {
+        return all;
+    }
+
+    if grows && is_changed {
+        planner.warn(format!(
+            "the new containers of service {:?} get its running definition; run \"hoist up\" to apply the changes",
+            wanted.key
+        ));
+    }
+    keep_definition(spec, &there.spec);
+    all
+}
+
+/// Names the settings of the container that differ, without their values: these may be passwords.
+fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String> {
+    let [before, after] = [before, after].map(|spec| {
+        let mut spec = spec.clone();
+        spec.labels.remove(CONFIG_HASH);
+        spec.labels.remove(COMPOSE_VERSION);
+        serde_json::to_value(spec).unwrap_or_default()
+    });
+    let keys = [&before, &after].into_iter().filter_map(|spec| spec.as_object()).flat_map(|spec| spec.keys());
+    keys.filter(|key| before[key] != after[key]).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Returns why the service's containers are recreated, if they are. May increment `force_update`.
+fn recreate_cause(
+    planner: &ProjectPlanner<'_>,
+    there: &Service,
+    spec: &mut ServiceSpec,
+    tasks: &BTreeMap<u32, &Task>,
+) -> Option<String> {
+    let now = &there.spec.task;
+    let hash = |spec: &ServiceSpec| spec.compose.as_ref().map(|origin| origin.config_hash.clone());
+    if hash(spec) != hash(&there.spec) {
+        let settings = changed_settings(&now.container, &spec.task.container);
+        let details = if settings.is_empty() { String::new() } else { format!(": {}", settings.join(", ")) };
+        return Some(format!("the configuration changed{details}"));
+    }
+    if spec.task.route_port != now.route_port {
+        return Some("the port of its route changed".into());
+    }
+    if spec.task.networks != now.networks {
+        return Some("a network changed".into());
+    }
+    if spec.task.volumes != now.volumes {
+        return Some("a volume changed".into());
+    }
+    for (prefix, why) in
+        [(SentFiles::REPOSITORY, "a mounted file changed"), (MOUNTED_IMAGE_PREFIX, "a mounted image changed")]
+    {
+        let is_of_kind = |name: &&String| name.starts_with(prefix);
+        if !spec.task.bound_to.iter().filter(is_of_kind).eq(now.bound_to.iter().filter(is_of_kind)) {
+            return Some(why.into());
+        }
+    }
+    if spec.task.bound_to != now.bound_to {
+        return Some("a secret, a config or a service that it shares a namespace with changed".into());
+    }
+    let networks: BTreeSet<_> = now.container.networks.iter().map(|attachment| &attachment.network).collect();
+    let current = tasks.values().filter(|task| task.spec_hash == there.spec_hash);
+    let mut found = current.filter_map(|task| planner.known.container_of(task));
+    if found.any(|container| container.spec.networks.len() < networks.len()) {
+        spec.task.force_update += 1;
+        return Some("a container was disconnected from a network".into());
+    }
+    let image = planner.known.images.get(&spec.task.container.image)?;
+    let other = tasks.values().filter_map(|task| task.status.image_id.as_ref()).find(|id| *id != image)?;
+    spec.task.force_update += 1;
+    let short = |id: &str| id.trim_start_matches("sha256:").chars().take(12).collect::<String>();
+    Some(format!("the image changed from {} to {}", short(other), short(image)))
+}
+
+/// Keeps all settings whose change would recreate tasks, for `--no-recreate`.
+fn keep_definition(spec: &mut ServiceSpec, there: &ServiceSpec) {
+    let vacant_slots = spec.compose.take().map(|origin| origin.vacant_slots).unwrap_or_default();
+    spec.task = there.task.clone();
+    spec.compose = there.compose.clone().map(|origin| ComposeOrigin { vacant_slots, ..origin });
+}

@@ -1,0 +1,225 @@
+//! The order of a project's containers, the end of a command, and `deploy` on one machine.
+
+use super::{
+    BackgroundCommand,
+    as_docker::{project, write_project},
+};
+use crate::{
+    docker_habits::run,
+    support::{TestHost, wait_until},
+};
+
+/// `sh /w/serve NAME` notes its start and its end. It does not end while the file `hold-NAME` exists.
+const SERVE: &str = r#"trap "touch /w/ending-$1; while [ -e /w/hold-$1 ]; do sleep 0.1; done; sleep ${2:-0}; echo $1-down >>/w/log; exit" TERM
+echo $1-up >>/w/log; sleep 300 & wait"#;
+
+fn logging(text: &str) -> String {
+    text.replace("SERVE", "image: busybox, stop_grace_period: 2m, volumes: ['./w:/w'], command: sh /w/serve")
+}
+
+fn logging_project(text: &str) -> TestHost {
+    let host = project(&logging(text));
+    host.write("w/serve", SERVE);
+    host
+}
+
+/// Waits for so many lines in the log, and empties it.
+#[track_caller]
+fn take_log(host: &TestHost, lines: usize) -> String {
+    let read = || std::fs::read_to_string(host.path().join("w/log")).unwrap_or_default();
+    assert!(wait_until(|| read().lines().count() >= lines), "{}", read());
+
+    let log = read().trim().replace('\n', " ");
+    host.write("w/log", "");
+    log
+}
+
+fn state(host: &TestHost, container: &str) -> String {
+    host.hoist(&["inspect", "-f", "{{.State.Status}}", container]).stdout.trim().to_owned()
+}
+
+fn has_health(host: &TestHost, container: &str, health: &str) -> bool {
+    wait_until(|| host.hoist(&["inspect", "-f", "{{.State.Health.Status}}", container]).stdout.trim() == health)
+}
+
+/// Gives the control plane the time for a container's whole life, in which it would have acted on the project too.
+fn let_control_plane_act(host: &TestHost) {
+    host.write("other.yaml", "{name: other, services: {a: {image: busybox, command: sleep 1.5}}}");
+    run(host, "compose -f other.yaml up");
+}
+
+const THROUGH_MIGRATION: &str = "services:
+  db: {SERVE db}
+  migrate: {image: busybox, command: 'true', depends_on: [db]}
+  app: {SERVE app 0.5, depends_on: {migrate: {condition: service_completed_successfully}}}";
+
+#[test]
+fn a_database_ends_after_what_depends_on_it_through_a_finished_service() {
+    let host = logging_project(THROUGH_MIGRATION);
+    for commands in [&["compose stop"][..], &["compose rm -fs"], &["down"], &["compose rm -f migrate", "down"]] {
+        run(&host, "up -d");
+        take_log(&host, 2);
+        commands.iter().for_each(|command| drop(run(&host, command)));
+        assert_eq!(take_log(&host, 2), "app-down db-down", "{commands:?}");
+    }
+}
+
+#[test]
+fn all_replaced_containers_end_in_order_before_any_starts() {
+    let host = logging_project(THROUGH_MIGRATION);
+    run(&host, "up -d");
+    take_log(&host, 2);
+
+    write_project(&host, &logging(&format!("{THROUGH_MIGRATION}\n  new: {{SERVE new}}")));
+    run(&host, "up -d --force-recreate");
+    let log = take_log(&host, 5);
+    assert!(log.starts_with("app-down db-down "), "{log}");
+}
+
+const BEHIND_GATE: &str = "services:
+  db: {SERVE db, healthcheck: {test: test -e /w/open, interval: 100ms, retries: 100000}}
+  app: {IDLE, restart: always, depends_on: {db: {condition: service_healthy}}}";
+
+#[test]
+fn an_interrupted_up_starts_nothing_later() {
+    for args in [&["up", "-d"][..], &["up", "-d", "--no-deps"]] {
+        let host = logging_project(BEHIND_GATE);
+        let up = BackgroundCommand::new(&host, args);
+        assert!(wait_until(|| state(&host, "p-db-1") == "running" && state(&host, "p-app-1") == "created"));
+        drop(up);
+        assert!(wait_until(|| host.daemon_log().contains("so the service is not started")));
+
+        host.write("w/open", "");
+        assert!(has_health(&host, "p-db-1", "healthy"));
+        let_control_plane_act(&host);
+        assert_eq!(state(&host, "p-app-1"), "created");
+
+        run(&host, "compose start");
+        assert_eq!(state(&host, "p-app-1"), "running");
+    }
+}
+
+#[test]
+fn an_interrupted_down_leaves_the_rest_running() {
+    let host = logging_project(THROUGH_MIGRATION);
+    run(&host, "up -d");
+    take_log(&host, 2);
+    let hold = host.write("w/hold-app", "");
+
+    let down = BackgroundCommand::new(&host, &["down"]);
+    assert!(wait_until(|| host.path().join("w/ending-app").exists()));
+    drop(down);
+    assert!(wait_until(|| host.daemon_log().contains("so the service stays as it is")));
+
+    std::fs::remove_file(hold).unwrap();
+    assert!(wait_until(|| state(&host, "p-app-1").is_empty()));
+    let_control_plane_act(&host);
+    assert_eq!(state(&host, "p-db-1"), "running");
+    run(&host, "up -d");
+}
+
+#[test]
+fn a_failed_up_does_not_take_a_port_later() {
+    let host = project("services: {web: {IDLE, restart: always, ports: ['8080:80']}, other: {IDLE}}");
+    run(&host, "run -d --init --name owner -p 8080:80 busybox sleep 1000");
+    host.hoist(&["up", "-d"]).fails(1);
+    assert_eq!(state(&host, "p-other-1"), "running");
+
+    run(&host, "stop owner");
+    let_control_plane_act(&host);
+    assert_eq!(state(&host, "p-web-1"), "created");
+
+    run(&host, "up -d");
+    assert_eq!(state(&host, "p-web-1"), "running");
+}
+
+#[test]
+fn rules_for_clusters_do_not_stop_a_project() {
+    let host = project(
+        "services:
+  big: {IDLE, deploy: {resources: {reservations: {cpus: '4000', memory: 9000g}}}}
+  placed: {IDLE, deploy: {replicas: 2, placement: {constraints: [node.role == worker], max_replicas_per_node: 1}}}
+  first: {IDLE, deploy: {update_config: {order: start-first}}}",
+    );
+    let up = host.hoist(&["up", "-d"]);
+    assert!(up.stderr.contains(r#"service "placed": deploy.placement is ignored"#), "{up:?}");
+    up.ok();
+    run(&host, "exec p-first-1 true");
+
+    run(&host, "up -d --force-recreate first");
+    let ids = run(&host, "compose ps -aq");
+    assert_eq!(ids.lines().count(), 4);
+    run(&host, "compose stop");
+    run(&host, "compose start");
+    assert_eq!(run(&host, "compose ps -aq"), ids);
+}
+
+#[test]
+fn a_restart_policy_spares_a_slow_starter_and_what_a_user_has_stopped() {
+    let host = logging_project(
+        "x-check: &check {test: test -e /w/open, interval: 100ms, retries: 1}
+services:
+  a: {SERVE a, healthcheck: *check, deploy: {restart_policy: {condition: on-failure, max_attempts: 3}}}
+  b: {SERVE b, healthcheck: *check, deploy: {restart_policy: {delay: 10ms}}}",
+    );
+    run(&host, "up -d");
+    let ids = run(&host, "compose ps -q");
+    assert!(has_health(&host, "p-a-1", "unhealthy") && has_health(&host, "p-b-1", "unhealthy"));
+    host.write("w/open", "");
+    assert!(has_health(&host, "p-a-1", "healthy") && has_health(&host, "p-b-1", "healthy"));
+    assert_eq!(run(&host, "compose ps -q"), ids);
+    assert_eq!(run(&host, "inspect -f {{.HostConfig.RestartPolicy.Name}} p-a-1"), "on-failure");
+
+    run(&host, "rm -f p-a-1");
+    run(&host, "stop p-b-1");
+    let_control_plane_act(&host);
+    assert_eq!(run(&host, "compose ps -q"), "");
+}
+
+#[test]
+fn up_reports_a_rollback_that_follows_the_start() {
+    let file = "services: {web: {image: busybox, init: true, command: RUN, deploy: {update_config: {failure_action: rollback}}}}";
+    let host = project(&file.replace("RUN", "sleep 1000"));
+    run(&host, "up -d");
+
+    write_project(&host, &file.replace("RUN", "sh -c 'sleep 0.5; exit 3'"));
+    assert!(host.hoist(&["up", "-d"]).fails(1).contains("was rolled back"));
+    assert!(wait_until(|| state(&host, "p-web-1") == "running"));
+}
+
+#[test]
+fn commands_act_on_the_services_and_volumes_that_they_name() {
+    let host = project(
+        "services: {db: {IDLE, volumes: ['own:/a', 'shared:/b']}, app: {IDLE, volumes: ['shared:/b']}}\nvolumes: {own: , shared: }",
+    );
+    host.write("more.yaml", "{name: p, services: {more: {image: busybox, init: true, command: sleep 1000}}}");
+    for command in ["up -d", "compose -f more.yaml up -d", "compose -f more.yaml stop"] {
+        run(&host, command);
+    }
+    assert_eq!([state(&host, "p-db-1"), state(&host, "p-more-1")], ["running", "exited"]);
+
+    run(&host, "down -v db");
+    assert_eq!(run(&host, "volume ls -q"), "p_shared");
+    run(&host, "compose start db");
+
+    run(&host, "compose run -d app");
+    run(&host, "compose kill");
+    assert!(wait_until(|| run(&host, "ps -q").is_empty()));
+}
+
+#[test]
+fn up_of_a_dependency_restarts_only_running_dependents_and_waits_for_them() {
+    let host = project(
+        "x-on: &on {db: {condition: service_started, restart: true}}
+services: {db: {IDLE}, app: {IDLE, depends_on: *on}, job: {image: busybox, command: 'true', depends_on: *on}}",
+    );
+    run(&host, "up -d");
+    run(&host, "wait p-job-1");
+    let started = |name: &str| run(&host, &format!("inspect -f {{{{.State.StartedAt}}}} p-{name}-1"));
+    let app = started("app");
+    let job = started("job");
+
+    run(&host, "up -d --force-recreate db");
+    assert_ne!(started("app"), app);
+    assert_eq!(started("job"), job);
+}

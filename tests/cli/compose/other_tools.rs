@@ -1,0 +1,143 @@
+//! Projects whose containers users, updaters or another Compose create, rename and remove.
+
+use super::as_docker::{project, write_project};
+use crate::{
+    docker_habits::run,
+    support::{TestHost, wait_until},
+};
+
+/// Starts a container of a service with only the labels that Docker's Compose gives it. Returns its id.
+fn run_as_compose(host: &TestHost, service: &str, number: u32) -> String {
+    let hash = run(host, &format!("compose config --hash {service}")).replace(&format!("{service} "), "");
+    let labels = format!("project=p service={service} oneoff=False container-number={number} config-hash={hash}");
+    let flags: Vec<String> = labels.split(' ').map(|label| format!("-l com.docker.compose.{label}")).collect();
+    run(
+        host,
+        &format!(
+            "run -d --init --network none -v /d --name p-{service}-{number} {} busybox sleep 1000",
+            flags.join(" ")
+        ),
+    )
+}
+
+fn all_ids(host: &TestHost) -> String {
+    run(host, "ps -aq --no-trunc")
+}
+
+#[test]
+fn commands_act_on_the_containers_of_another_compose() {
+    let file = "services: {db: {IDLE, network_mode: none, volumes: [/d]}}";
+    let mut host = project(file);
+    let id = run_as_compose(&host, "db", 3);
+    run(&host, "exec p-db-3 touch /d/row");
+    assert_eq!(run(&host, "compose ls -q"), "p");
+    assert!(!run(&host, "up -d --dry-run").contains("create"));
+
+    run(&host, "compose stop");
+    assert_eq!(run(&host, "ps -q"), "");
+    for command in ["compose start", "up -d", "compose stop", "up -d"] {
+        run(&host, command);
+        assert_eq!(all_ids(&host), id, "{command}");
+    }
+    host.restart_with(&[]);
+    run(&host, "up -d");
+    assert_eq!(run(&host, "ps -q --no-trunc"), id);
+
+    write_project(&host, &file.replace("IDLE", "IDLE, hostname: new"));
+    run(&host, "up -d");
+    assert_eq!(run(&host, "compose exec db hostname"), "new");
+    assert_eq!(run(&host, "compose exec db ls /d"), "row");
+
+    run_as_compose(&host, "db", 1);
+    run(&host, "down -v");
+    assert_eq!(all_ids(&host) + &run(&host, "volume ls -q"), "");
+}
+
+#[test]
+fn the_data_of_another_composes_container_counts_before_that_of_an_earlier_one() {
+    let host = project("services: {db: {IDLE, network_mode: none, volumes: [/d]}}");
+    for command in ["up -d", "exec p-db-1 touch /d/old", "rm -f p-db-1"] {
+        run(&host, command);
+    }
+    run_as_compose(&host, "db", 1);
+    run(&host, "exec p-db-1 touch /d/new");
+
+    run(&host, "up -d --force-recreate");
+    assert_eq!(run(&host, "exec p-db-1 ls /d"), "new");
+}
+
+#[test]
+fn an_updaters_copy_takes_the_place_of_its_original() {
+    let host = project("services: {app: {IDLE, deploy: {restart_policy: {delay: 10ms}}}}");
+    run(&host, "up -d");
+    let labels = "{{range $k, $v := .Config.Labels}}{{$k}}={{$v}}{{println}}{{end}}";
+    host.write("labels", &host.hoist(&["inspect", "-f", labels, "p-app-1"]).ok());
+
+    run(&host, "stop p-app-1");
+    run(&host, "rm p-app-1");
+    let id = run(&host, "run -d --init --name p-app-1 --label-file labels --network p_default busybox sleep 1000");
+    assert!(wait_until(|| host.daemon_log().contains("another tool has recreated")));
+    run(&host, "up -d");
+    assert_eq!(all_ids(&host), id);
+
+    run(&host, "down");
+    assert_eq!(all_ids(&host), "");
+    run(&host, "up -d");
+}
+
+#[test]
+fn a_renamed_container_stays_its_services() {
+    let host = project("services: {app: {IDLE}}");
+    run(&host, "up -d");
+    run(&host, "rename p-app-1 mine");
+    let id = all_ids(&host);
+
+    // Often enough for the task with the first name to leave the history.
+    for command in ["compose stop", "compose start", "compose stop", "up -d"].repeat(4) {
+        run(&host, command);
+        assert_eq!(all_ids(&host), id, "{command}");
+    }
+
+    run(&host, "compose stop");
+    run(&host, "up -d --force-recreate");
+    assert_eq!(run(&host, "ps -a --format {{.Names}}"), "p-app-1");
+}
+
+#[test]
+fn a_rollout_by_scaling_keeps_the_new_container() {
+    let file = |release: u32| format!("services: {{web: {{IDLE, hostname: v{release}}}}}");
+    let host = project(&file(1));
+    run(&host, "up -d");
+
+    for release in 2..=4 {
+        let old = all_ids(&host);
+        write_project(&host, &file(release));
+        run(&host, "up -d --no-recreate --scale web=2 web");
+        assert_eq!(run(&host, &format!("exec {old} hostname")), format!("v{}", release - 1));
+        let new = all_ids(&host).replace(&old, "").trim().to_owned();
+
+        // Otherwise `up` chooses the outdated one.
+        if release != 3 {
+            run(&host, &format!("stop {old}"));
+            run(&host, "compose rm -f");
+            run(&host, "compose start");
+            assert_eq!(all_ids(&host), new);
+        }
+        run(&host, "up -d");
+        assert_eq!(all_ids(&host), new);
+        assert_eq!(run(&host, "compose exec web hostname"), format!("v{release}"));
+    }
+}
+
+#[test]
+fn a_created_container_may_be_started_or_removed_by_hand() {
+    let host = project("services: {a: {IDLE}, b: {IDLE}}");
+    for command in ["compose create", "start p-a-1", "rm p-b-1"] {
+        run(&host, command);
+    }
+    let started = run(&host, "inspect -f {{.State.StartedAt}} p-a-1");
+
+    run(&host, "up -d");
+    assert_eq!(run(&host, "inspect -f {{.State.StartedAt}} p-a-1"), started);
+    run(&host, "exec p-b-1 true");
+}
