@@ -163,6 +163,7 @@ fn values_table(host: &TestHost) -> String {
         "--log-driver journald",
         "--log-driver syslog",
         "--log-driver fluentd",
+        "--log-driver splunk",
         "--log-opt compress=true",
         "--log-opt mode=non-blocking",
         "--log-opt tag=x",

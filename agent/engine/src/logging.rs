@@ -8,13 +8,14 @@ use std::{
 use hoist_proto::spec::Logging;
 use hoist_proto::unit;
 use hoist_runtime::supervisor::{
-    JournaldSettings, LogFileSettings, LogForwardSettings, LogForwardTarget, SyslogAddress, SyslogFormat,
-    SyslogSettings, SyslogTls,
+    CollectorSettings, JournaldSettings, LogFileSettings, LogForwardSettings, LogForwardTarget, SyslogAddress,
+    SyslogFormat, SyslogSettings, SyslogTls,
 };
 
 use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
+mod collector;
 mod tag;
 
 /// The default rotation: bytes per file, and number of files.
@@ -24,7 +25,7 @@ const DEFAULT_MAX_LOG_FILES: u32 = 5;
 const DEFAULT_MAX_BUFFER_BYTES: u64 = 1 << 20;
 const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";
 /// Docker's other drivers, which are not supported.
-const UNSUPPORTED_LOG_DRIVERS: [&str; 7] = ["awslogs", "etwlogs", "fluentd", "gcplogs", "gelf", "logentries", "splunk"];
+const UNSUPPORTED_LOG_DRIVERS: [&str; 5] = ["awslogs", "etwlogs", "gcplogs", "logentries", "splunk"];
 /// Syslog's facilities, indexed by their numbers.
 const SYSLOG_FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "", "", "",
@@ -55,15 +56,19 @@ struct LogDriverOptions {
     tls: SyslogTls,
     format: SyslogFormat,
     facility: u8,
+    /// Warnings about options that have no effect.
+    ignored: Vec<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum LogDriverKind {
     None,
     /// `json-file` and `local`, which write the same file here.
     File,
     Syslog,
     Journald,
+    /// `gelf` and `fluentd`.
+    Collector(Box<CollectorSettings>),
 }
 
 /// The container's labels and variables that are attached to its lines.
@@ -90,6 +95,11 @@ pub(crate) fn check(logging: &Logging) -> Result<()> {
     Ok(())
 }
 
+/// Returns a warning for each option that is accepted, as in Docker, but has no effect.
+pub(crate) fn ignored_options(logging: &Logging) -> Vec<String> {
+    LogDriverOptions::of(logging).map(|options| options.ignored).unwrap_or_default()
+}
+
 /// Returns whether forwarded output is also kept on this machine.
 pub(crate) fn caches(logging: &Logging) -> bool {
     LogDriverOptions::of(logging).is_ok_and(|options| options.cache)
@@ -99,7 +109,7 @@ pub(crate) fn caches(logging: &Logging) -> bool {
 pub(crate) fn settings(record: &ContainerRecord, log: &Path) -> Result<LogDestination> {
     let options = LogDriverOptions::of(&record.spec.logging)?;
     let file = LogFileSettings { path: log.to_owned(), ..options.file.clone() };
-    let target = match options.driver {
+    let target = match options.driver.clone() {
         LogDriverKind::None => return Ok(LogDestination::default()),
         LogDriverKind::File => {
             let file = LogFileSettings { attributes: details(record)?.into_iter().collect(), ..file };
@@ -116,6 +126,11 @@ pub(crate) fn settings(record: &ContainerRecord, log: &Path) -> Result<LogDestin
             socket: JOURNALD_SOCKET.into(),
             fields: fields(&options, record)?,
         }),
+        LogDriverKind::Collector(mut settings) => {
+            collector::describe(&mut settings, record, tag::expand(&options.tag, record)?, options.details.of(record)?);
+            settings.blocks = record.spec.logging.options.get("mode").is_some_and(|mode| mode == "blocking");
+            LogForwardTarget::Collector(settings)
+        }
     };
     let buffer = options.max_buffer.unwrap_or(DEFAULT_MAX_BUFFER_BYTES);
     let buffer = options.non_blocking.then(|| usize::try_from(buffer).unwrap_or(usize::MAX));
@@ -202,10 +217,14 @@ impl LogDriverOptions {
             "json-file" | "local" => LogDriverKind::File,
             "syslog" => LogDriverKind::Syslog,
             "journald" => LogDriverKind::Journald,
+            "gelf" | "fluentd" => {
+                let defaults = if name == "gelf" { collector::gelf } else { collector::fluentd };
+                LogDriverKind::Collector(Box::new(defaults(&logging.options).map_err(EngineError::InvalidParameter)?))
+            }
             other => {
                 let known = if UNSUPPORTED_LOG_DRIVERS.contains(&other) { "is not supported" } else { "is unknown" };
                 return refuse(format!(
-                    "logging driver {other:?} {known}: use json-file, local, syslog, journald or none"
+                    "logging driver {other:?} {known}: use json-file, local, syslog, journald, gelf, fluentd or none"
                 ));
             }
         };
@@ -217,6 +236,9 @@ impl LogDriverOptions {
             };
             match options.set(key, value) {
                 Ok(true) => {}
+                Ok(false) if options.driver == LogDriverKind::None || key.starts_with("cache-") => {
+                    options.ignored.push(format!("log option {key:?} is ignored: the driver {name} does not use it"));
+                }
                 Ok(false) => {
                     return refuse(format!("unknown log opt {key:?} for {name} log driver (value {value:?})"));
                 }
@@ -261,12 +283,19 @@ impl LogDriverOptions {
             tls: SyslogTls::default(),
             format: SyslogFormat::Unix,
             facility: 3,
+            ignored: Vec::new(),
         }
     }
 
     /// Applies one option. Returns `false` if the driver does not have it, or an error if the value is invalid.
     fn set(&mut self, key: &str, value: &str) -> Result<bool, String> {
-        let sends = matches!(self.driver, LogDriverKind::Syslog | LogDriverKind::Journald);
+        if let LogDriverKind::Collector(settings) = &mut self.driver
+            && collector::set(settings, key, value)?
+        {
+            return Ok(true);
+        }
+
+        let sends = !matches!(self.driver, LogDriverKind::None | LogDriverKind::File);
         let syslog = self.driver == LogDriverKind::Syslog;
         // If a driver forwards lines, the kept file is a cache, and Docker prefixes its options accordingly.
         let file = if sends { key.strip_prefix("cache-") } else { Some(key) };
@@ -286,7 +315,7 @@ impl LogDriverOptions {
                 "mode" => {
                     self.non_blocking = match value {
                         "non-blocking" => true,
-                        "blocking" => false,
+                        "" | "blocking" => false,
                         _ => return Err("expected blocking or non-blocking".into()),
                     }
                 }
@@ -383,7 +412,10 @@ mod tests {
             ("syslog", &[("syslog-address", "udp://h"), ("syslog-facility", "local3"), ("syslog-format", "rfc5424")]),
             ("syslog", &[("syslog-address", "tcp://[::1]:601"), ("cache-disabled", "true"), ("labels-regex", "^a")]),
             ("journald", &[("labels", "a,b"), ("env", "C"), ("cache-max-size", "1m")]),
-            ("none", &[]),
+            ("none", &[("syslog-address", "udp://h")]),
+            ("gelf", &[("gelf-address", "udp://[::1]:12201"), ("gelf-compression-level", "-1")]),
+            ("fluentd", &[]),
+            ("fluentd", &[("fluentd-address", "tls://h"), ("fluentd-retry-wait", "1s"), ("fluentd-async", "")]),
         ] {
             check(&given(driver, options)).unwrap_or_else(|error| panic!("{driver} {options:?}: {error}"));
         }
@@ -399,7 +431,11 @@ mod tests {
     #[test]
     fn unsupported_drivers_and_options_are_named_in_errors() {
         for (driver, options, words) in [
-            ("fluentd", &[][..], "fluentd"),
+            ("splunk", &[][..], "splunk"),
+            ("gelf", &[], "gelf-address is required"),
+            ("gelf", &[("gelf-address", "udp://h")], "HOST:PORT"),
+            ("gelf", &[("gelf-address", "tcp://h:1"), ("gelf-compression-type", "gzip")], "requires UDP"),
+            ("fluentd", &[("fluentd-address", "udp://h")], "fluentd-address"),
             ("nowhere", &[], "unknown"),
             ("json-file", &[("syslog-format", "rfc3164")], "syslog-format"),
             ("json-file", &[("max-size", "x")], "max-size"),

@@ -65,7 +65,7 @@ pub async fn info(
             volume: vec!["local".to_owned()],
             network: ["bridge", "host", "ipvlan", "macvlan", "null"].map(str::to_owned).to_vec(),
             authorization: None,
-            log: ["journald", "json-file", "local", "none", "syslog"].map(str::to_owned).to_vec(),
+            log: ["fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"].map(str::to_owned).to_vec(),
         },
         memory_limit: host.controllers.contains("memory"),
         swap_limit: host.controllers.contains("memory") && host.swap_limit,

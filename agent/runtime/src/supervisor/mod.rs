@@ -16,6 +16,7 @@
 //! - `sender`: lines that are sent to the machine's log or to another machine.
 //! - `other`: containers that another OCI runtime runs.
 
+mod collector;
 mod execs;
 mod family;
 pub mod frame;
@@ -28,6 +29,7 @@ mod run;
 mod sender;
 mod zygote;
 
+pub use collector::{CollectorAddress, CollectorFormat, CollectorSettings, FluentdFormat, GelfCompression, GelfFormat};
 pub use logfile::truncation_marker_path;
 pub use other::remove_leftovers;
 pub use protocol::{

@@ -8,6 +8,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use super::collector::CollectorSettings;
 use crate::checkpoint::Criu;
 use crate::launch::TerminalSize;
 use hoist_toolbox::json;
@@ -135,6 +136,8 @@ pub enum LogForwardTarget {
     Journald(JournaldSettings),
     /// A syslog server.
     Syslog(SyslogSettings),
+    /// A GELF or Fluentd server.
+    Collector(Box<CollectorSettings>),
 }
 
 /// systemd's journal.

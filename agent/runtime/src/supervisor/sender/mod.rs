@@ -4,10 +4,15 @@
 //! reads output in the same form as an attached client ([`frame`]), and may block indefinitely. It exits when the
 //! supervisor has exited and everything is sent.
 
+mod collector;
+mod fluentd;
+mod gelf;
 mod journald;
 mod lines;
+mod outbox;
 mod syslog;
 mod tls;
+mod transport;
 
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -45,6 +50,7 @@ struct LineFragment {
 enum LogDestination {
     Journald(journald::JournaldSender),
     Syslog(Box<syslog::SyslogSender>),
+    Collector(Box<collector::CollectorSender>),
 }
 
 impl LogDestination {
@@ -52,15 +58,22 @@ impl LogDestination {
         Ok(match target {
             LogForwardTarget::Journald(settings) => Self::Journald(journald::JournaldSender::open(settings)?),
             LogForwardTarget::Syslog(settings) => Self::Syslog(Box::new(syslog::SyslogSender::open(settings)?)),
+            LogForwardTarget::Collector(settings) => {
+                Self::Collector(Box::new(collector::CollectorSender::open(*settings)?))
+            }
         })
     }
 
-    /// Sends a line. Drops it on failure, as there is nowhere to report the error.
-    fn send(&mut self, line: &ForwardedLine<'_>) {
-        let _ = match self {
-            Self::Journald(journald) => journald.send(line),
-            Self::Syslog(syslog) => syslog.send(line),
-        };
+    /// Sends all lines. Drops those that fail, as there is nowhere to report the error.
+    fn serve(self, frames: OwnedFd) {
+        match self {
+            Self::Journald(mut journald) => read_lines(frames, |line| drop(journald.send(line))),
+            Self::Syslog(mut syslog) => {
+                read_lines(frames, |line| drop(syslog.send(line)));
+                syslog.close();
+            }
+            Self::Collector(collector) => collector.serve(frames),
+        }
     }
 }
 
@@ -75,7 +88,7 @@ pub(super) fn start(target: LogForwardTarget) -> io::Result<OwnedFd> {
             let _ = rustix::thread::set_name(c"hoist-log");
             keep_only(&theirs, &connection);
             end_after_supervisor();
-            serve(theirs, connection);
+            connection.serve(theirs);
             sys::exit_now(0)
         }
         -1 => Err(io::Error::last_os_error()),
@@ -87,10 +100,11 @@ pub(super) fn start(target: LogForwardTarget) -> io::Result<OwnedFd> {
 /// exits.
 fn keep_only(frames: &OwnedFd, connection: &LogDestination) {
     let used = match connection {
-        LogDestination::Journald(journald) => journald.descriptor(),
-        LogDestination::Syslog(syslog) => syslog.descriptor(),
+        LogDestination::Journald(journald) => Some(journald.descriptor()),
+        LogDestination::Syslog(syslog) => Some(syslog.descriptor()),
+        LogDestination::Collector(collector) => collector.descriptor(),
     };
-    sys::close_all_except(3, [frames.as_raw_fd(), used]);
+    sys::close_all_except(3, [frames.as_raw_fd(), used.unwrap_or(frames.as_raw_fd())]);
 }
 
 /// Limits the time for sending the remaining lines after the supervisor has ended: the server may never accept them.
@@ -106,7 +120,7 @@ fn end_after_supervisor() {
     let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGUSR1 as u64, 0);
 }
 
-fn serve(frames: OwnedFd, mut connection: LogDestination) {
+fn read_lines(frames: OwnedFd, mut send: impl FnMut(&ForwardedLine<'_>)) {
     let mut frames = io::BufReader::with_capacity(frame::MAX_FRAME_BYTES, std::fs::File::from(frames));
     let mut lines = [LogLineSplitter::default(), LogLineSplitter::default()];
     let mut data = Vec::new();
@@ -121,12 +135,9 @@ fn serve(frames: OwnedFd, mut connection: LogDestination) {
             break;
         }
         let error = kind == frame::STDERR;
-        lines[usize::from(error)].take(error, &data, |line| connection.send(line));
+        lines[usize::from(error)].take(error, &data, &mut send);
     }
     for (lines, error) in lines.iter_mut().zip([false, true]) {
-        lines.finish(error, |line| connection.send(line));
-    }
-    if let LogDestination::Syslog(syslog) = connection {
-        syslog.close();
+        lines.finish(error, &mut send);
     }
 }

@@ -1,21 +1,18 @@
 //! Sends lines to syslog on this machine, or on another one over UDP, TCP or TLS.
 
 use std::io::{self, Write};
-use std::net::{TcpStream, ToSocketAddrs, UdpSocket};
-use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::os::fd::RawFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use jiff::tz::TimeZone;
 
 use super::super::protocol::{SyslogAddress, SyslogFormat, SyslogSettings};
 use super::ForwardedLine;
-use super::tls::{self, TlsStream};
+use super::tls;
+use super::transport::{Transport, datagram, tcp, tcp_with_tls, udp};
 
-/// How long a server may take to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Where a machine's own syslog usually listens.
 const LOCAL_SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 const SEVERITY_ERROR: u8 = 3;
@@ -26,16 +23,8 @@ pub(super) struct SyslogSender {
     settings: SyslogSettings,
     zone: TimeZone,
     tls: Option<Arc<rustls::ClientConfig>>,
-    stream: SyslogTransport,
+    stream: Transport,
     message: Vec<u8>,
-}
-
-enum SyslogTransport {
-    Datagram(UnixDatagram),
-    Local(UnixStream),
-    Udp(UdpSocket),
-    Tcp(TcpStream),
-    Tls(Box<TlsStream>),
 }
 
 impl SyslogSender {
@@ -65,45 +54,20 @@ impl SyslogSender {
     }
 
     /// Ends the connection without losing lines that are still on their way.
-    pub(super) fn close(mut self) {
-        if let SyslogTransport::Tls(stream) = &mut self.stream {
-            // There is nobody to report a failure to.
-            let _ = tls::close(stream);
-        }
+    pub(super) fn close(self) {
+        self.stream.close();
     }
 }
 
-impl SyslogTransport {
-    fn descriptor(&self) -> RawFd {
-        match self {
-            Self::Datagram(socket) => socket.as_raw_fd(),
-            Self::Local(socket) => socket.as_raw_fd(),
-            Self::Udp(socket) => socket.as_raw_fd(),
-            Self::Tcp(socket) => socket.as_raw_fd(),
-            Self::Tls(stream) => stream.sock.as_raw_fd(),
-        }
-    }
-
-    fn write(&mut self, message: &[u8]) -> io::Result<()> {
-        match self {
-            Self::Datagram(socket) => socket.send(message).map(drop),
-            Self::Local(socket) => socket.write_all(message),
-            Self::Udp(socket) => socket.send(message).map(drop),
-            Self::Tcp(socket) => socket.write_all(message),
-            Self::Tls(stream) => tls::write(stream, message),
-        }
-    }
-}
-
-fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> io::Result<SyslogTransport> {
+fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> io::Result<Transport> {
     let failed = |what: String| move |error: io::Error| io::Error::new(error.kind(), format!("{what}: {error}"));
     match address {
         SyslogAddress::Local => {
             let found = LOCAL_SYSLOG_PATHS.iter().find_map(|path| {
                 let path = Path::new(path);
                 datagram(path)
-                    .map(SyslogTransport::Datagram)
-                    .or_else(|_| UnixStream::connect(path).map(SyslogTransport::Local))
+                    .map(Transport::Datagram)
+                    .or_else(|_| UnixStream::connect(path).map(Transport::Local))
                     .ok()
             });
             found.ok_or_else(|| {
@@ -114,56 +78,21 @@ fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> 
             })
         }
         SyslogAddress::Datagram(path) => datagram(path)
-            .map(SyslogTransport::Datagram)
+            .map(Transport::Datagram)
             .map_err(failed(format!("cannot reach syslog at {}", path.display()))),
         SyslogAddress::Stream(path) => UnixStream::connect(path)
-            .map(SyslogTransport::Local)
+            .map(Transport::Local)
             .map_err(failed(format!("cannot reach syslog at {}", path.display()))),
         SyslogAddress::Udp(host) => {
-            udp(host).map(SyslogTransport::Udp).map_err(failed(format!("cannot reach syslog at {host}")))
+            udp(host).map(Transport::Udp).map_err(failed(format!("cannot reach syslog at {host}")))
         }
         SyslogAddress::Tcp(host) => {
-            tcp(host).map(SyslogTransport::Tcp).map_err(failed(format!("cannot reach syslog at {host}")))
+            tcp(host).map(Transport::Tcp).map_err(failed(format!("cannot reach syslog at {host}")))
         }
-        SyslogAddress::Tls(host, _) => tcp(host)
-            .and_then(|stream| {
-                let config = tls.ok_or_else(|| io::Error::other("the TLS certificates were not loaded"))?;
-                // A server that does not speak TLS might wait for us while we wait for it.
-                stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-                tls::connect(config, host, stream)
-            })
-            .map(|stream| SyslogTransport::Tls(Box::new(stream)))
-            .map_err(failed(format!("cannot reach syslog at {host} over TLS"))),
-    }
-}
-
-fn datagram(path: &Path) -> io::Result<UnixDatagram> {
-    let socket = UnixDatagram::unbound()?;
-    socket.connect(path)?;
-    Ok(socket)
-}
-
-fn udp(host: &str) -> io::Result<UdpSocket> {
-    let to = first(host)?;
-    let from = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let socket = UdpSocket::bind(from)?;
-    socket.connect(to)?;
-    Ok(socket)
-}
-
-fn tcp(host: &str) -> io::Result<TcpStream> {
-    let mut last = None;
-    for address in host.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = Some(error),
+        SyslogAddress::Tls(host, _) => {
+            tcp_with_tls(host, tls).map_err(failed(format!("cannot reach syslog at {host} over TLS")))
         }
     }
-    Err(last.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
-}
-
-fn first(host: &str) -> io::Result<std::net::SocketAddr> {
-    host.to_socket_addrs()?.next().ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 /// Formats one message as the server expects it.
@@ -201,6 +130,8 @@ fn utc(moment: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixDatagram;
+
     use jiff::Timestamp;
 
     use super::*;
