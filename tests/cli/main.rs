@@ -5,6 +5,7 @@
 mod support;
 
 mod autostart;
+mod bridge_options;
 mod completion;
 mod compose;
 mod containers;
@@ -13,6 +14,8 @@ mod deletion;
 mod docker_habits;
 mod earlier_uses;
 mod examples;
+mod ignored_settings;
+mod log_collectors;
 mod manifest;
 mod messages;
 mod migrate;

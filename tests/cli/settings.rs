@@ -270,8 +270,6 @@ fn macvlan_and_config_from_networks_work() {
     assert!(shown.contains("1 packets received") && shown.contains("default via 192.0.2.1"), "{shown}");
     let form = "{{.Driver}} {{.Options.parent}} {{(index .IPAM.Config 0).Gateway}}";
     assert_eq!(host.hoist(&["network", "inspect", "-f", form, "lan"]).ok(), "macvlan wire 192.0.2.1\n");
-    let text = host.hoist(&["run", "--rm", "--network", "lan", "-p", "80", "busybox", "true"]).fails(125);
-    assert!(text.contains("not on a bridge network"), "{text}");
     let text = host.hoist(&["network", "create", "-d", "macvlan", "-o", "parent=none0", "x"]).fails(1);
     assert!(text.contains("there is no such interface"), "{text}");
     // Repeat the check with Docker's own command line.

@@ -69,9 +69,10 @@ fn single_id_mapping_runs_containers_and_user_owns_all_files() {
     assert_eq!(user.hoist(&["exec", "box", "no-such-command"]).code, 127);
     assert_eq!(user.hoist(&["exec", "-u", "7", "box", "id", "-u"]).ok(), "7\n");
     assert!(user.hoist(&["top", "box"]).ok().contains("sleep 600"));
-    let limited = user.hoist(&["run", "--rm", "--memory", "64m", "busybox", "true"]);
-    let wanted = "the memory limit (--memory, mem_limit) cannot be set: an ordinary user needs a cgroup";
-    assert!(limited.stderr.contains(wanted), "{limited:?}");
+    let limits = ["--memory", "64m", "--cpus", "0.5", "--pids-limit", "9"];
+    let limited = user.hoist(&[&["run", "--rm"], &limits[..], &["busybox", "true"]].concat());
+    let wanted = "the memory limit is ignored: an ordinary user needs a cgroup";
+    assert!(limited.code == 0 && limited.stderr.contains(wanted), "{limited:?}");
 
     let limited = user.hoist(&["run", "--rm", "--ulimit", "nofile=9999999", "busybox", "true"]);
     assert!(limited.stderr.contains("set ulimit nofile to 9999999:9999999, which is above"), "{limited:?}");

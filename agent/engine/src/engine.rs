@@ -227,6 +227,12 @@ impl Engine {
         self.inner.check_settings(spec)
     }
 
+    /// Returns warnings about the settings that a container would ignore, once the `planned` networks exist.
+    #[hoist_toolbox::boxed]
+    pub async fn ignored_settings(&self, spec: ContainerSpec, planned: &[hoist_network::NetworkSpec]) -> Vec<String> {
+        self.inner.ignored_settings(spec, planned).await
+    }
+
     /// Creates a container from an image that exists locally. If this fails, nothing is left behind.
     ///
     /// # Errors

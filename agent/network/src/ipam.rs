@@ -99,10 +99,7 @@ pub(crate) fn plan(spec: &NetworkSpec, pools: &[SubnetPool], taken: &UsedSubnets
     for v6 in [false, true] {
         let enabled = if v6 { spec.enable_ipv6 } else { spec.enable_ipv4 };
         match (enabled, given(spec, v6)?) {
-            (false, Some((subnet, _))) => {
-                return Err(Error::Plan(format!("subnet {subnet} is given, but {} is not enabled", family_name(v6))));
-            }
-            (false, None) => {}
+            (false, _) => {}
             (true, Some((subnet, pool))) if !subnet.base().is_unspecified() => {
                 taken.check(subnet)?;
                 plan.push(complete(pool, subnet)?);
@@ -374,7 +371,6 @@ mod tests {
             plan("10.2.0.0/16", Some("10.3.0.0/24"), None),
             plan("10.2.0.0/16", None, Some("10.3.0.1")),
             plan("10.2.0.0/24", None, Some("10.2.0.255")),
-            plan("fd00::/64", None, None),
             planned(&spec(&[("10.2.0.0/16", None, None), ("10.3.0.0/16", None, None)]), &taken),
         ];
         let refusals: Vec<_> = refusals.into_iter().map(Result::unwrap_err).collect();
@@ -384,7 +380,6 @@ mod tests {
         invalid address plan: range 10.3.0.0/24 is not inside subnet 10.2.0.0/16
         invalid address plan: gateway 10.3.0.1 is not inside subnet 10.2.0.0/16
         invalid address plan: gateway 10.2.0.255 is not inside subnet 10.2.0.0/24
-        invalid address plan: subnet fd00::/64 is given, but IPv6 is not enabled
         invalid address plan: more than one IPv4 subnet is given
         ");
     }

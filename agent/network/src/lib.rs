@@ -34,6 +34,7 @@ mod store;
 pub mod subnet;
 mod uplink;
 
+pub use self::core::{ignored_endpoint_options, ignored_network_settings};
 pub use dns::{DnsServerSet, DnsSnapshot};
 pub use error::{Error, ResourceHolder};
 pub use hoist_proto::spec::{
@@ -43,7 +44,7 @@ pub use key::{InvalidKeyError, NodeKey};
 pub use mac::{InvalidMacError, MacAddress};
 pub use model::{
     AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Network, NetworkConnections, NetworkSubnet,
-    Overlay, OverlayPeer, Sandbox,
+    Overlay, OverlayPeer, Sandbox, SubnetUsage,
 };
 pub use netns::{connect, connect_local, tcp_socket};
 pub use networks::Networks;

@@ -1,6 +1,6 @@
 //! The types in requests to [`Networks`](crate::Networks), and in its responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
@@ -108,6 +108,32 @@ pub struct OverlayPeer {
     /// Whether the peer's machine is gone, in which case load-balanced connections to the peer are reset.
     #[serde(default)]
     pub lost: bool,
+}
+
+/// How full a subnet is. Both numbers stop at `u64::MAX`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SubnetUsage {
+    /// The addresses that are assigned or reserved.
+    pub in_use: u64,
+    /// The addresses that are left for containers without a static one.
+    pub available: u64,
+}
+
+impl SubnetUsage {
+    /// Counts the addresses of a subnet whose network has these endpoints.
+    pub fn of(own: &NetworkSubnet, endpoints: &[Endpoint]) -> Self {
+        let subnet = own.subnet;
+        let mut used = BTreeSet::from([own.gateway]);
+        used.extend([subnet.base(), subnet.last()].into_iter().filter(|address| !subnet.is_usable(*address)));
+        used.extend(own.aux_addresses.values());
+        used.extend(endpoints.iter().filter_map(|endpoint| endpoint.address(subnet.is_ipv6())));
+
+        let range = own.ip_range.unwrap_or(subnet);
+        let size = range.offset(range.last()).unwrap_or_default().saturating_add(1);
+        let used_in_range = used.iter().filter(|address| range.contains(**address)).count();
+        let available = size.saturating_sub(used_in_range as u128);
+        Self { in_use: used.len() as u64, available: u64::try_from(available).unwrap_or(u64::MAX) }
+    }
 }
 
 impl Network {
@@ -228,6 +254,13 @@ pub struct Endpoint {
     pub names: Vec<String>,
     /// The original request.
     pub request: ConnectRequest,
+}
+
+impl Endpoint {
+    /// Returns the container's address of a family.
+    pub fn address(&self, v6: bool) -> Option<IpAddr> {
+        if v6 { self.ipv6.map(|(address, _)| address.into()) } else { self.ipv4.map(|(address, _)| address.into()) }
+    }
 }
 
 /// The network setup for a container's start. It is applied in one call, and rolled back completely if a part fails.

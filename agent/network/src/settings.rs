@@ -23,9 +23,62 @@ pub(crate) struct BridgeSettings {
     pub(crate) inhibit_ipv4: bool,
     /// Whether traffic to other machines is encrypted.
     pub(crate) encrypted: bool,
+    ipv4: GatewaySettings,
+    ipv6: GatewaySettings,
+    /// The host's interfaces from which published ports can be reached at the containers' own addresses.
+    pub(crate) trusted_interfaces: Vec<String>,
+    /// The options that the driver does not have.
+    pub(crate) unknown: Vec<String>,
+}
+
+/// How one address family of a bridge is connected to other networks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct GatewaySettings {
+    pub(crate) mode: GatewayMode,
+    /// The source address of outbound connections; by default, that of the interface through which they leave.
+    pub(crate) source: Option<IpAddr>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum GatewayMode {
+    /// Containers are hidden behind the host's addresses.
+    #[default]
+    Nat,
+    /// Likewise, but all their ports can also be reached at their own addresses.
+    NatUnprotected,
+    /// Nothing is translated, and published ports are reached at the containers' addresses.
+    Routed,
+    /// The host has no address on the bridge.
+    Isolated,
+}
+
+impl GatewayMode {
+    fn parse(value: &str, spec: &NetworkSpec) -> Result<Self, &'static str> {
+        match value {
+            "nat" => Ok(Self::Nat),
+            _ if spec.driver == "overlay" => Err("an overlay network only supports nat; use the driver bridge"),
+            "nat-unprotected" => Ok(Self::NatUnprotected),
+            "routed" => Ok(Self::Routed),
+            "isolated" if spec.internal => Ok(Self::Isolated),
+            "isolated" => Err("this mode can only be used for an internal network"),
+            _ => Err("expected nat, nat-unprotected, routed or isolated"),
+        }
+    }
 }
 
 impl BridgeSettings {
+    pub(crate) fn gateway(&self, v6: bool) -> GatewaySettings {
+        if v6 { self.ipv6 } else { self.ipv4 }
+    }
+
+    /// Returns whether these settings only work if the host itself routes the bridge's packets.
+    pub(crate) fn needs_host_routing(&self) -> bool {
+        let needs = |own: GatewaySettings| {
+            own.source.is_some() || matches!(own.mode, GatewayMode::NatUnprotected | GatewayMode::Routed)
+        };
+        needs(self.ipv4) || needs(self.ipv6) || !self.trusted_interfaces.is_empty()
+    }
+
     pub(crate) fn parse(spec: &NetworkSpec, default_mtu: Option<u32>) -> Result<Self, Error> {
         let mut settings = Self {
             name: None,
@@ -36,6 +89,10 @@ impl BridgeSettings {
             interface_prefix: "eth".into(),
             inhibit_ipv4: false,
             encrypted: false,
+            ipv4: GatewaySettings::default(),
+            ipv6: GatewaySettings::default(),
+            trusted_interfaces: Vec::new(),
+            unknown: Vec::new(),
         };
         for (option, value) in &spec.options {
             let wrong = |reason: &str| Error::DriverOption {
@@ -45,6 +102,9 @@ impl BridgeSettings {
             };
             let yes_or_no = || hoist_toolbox::parse_bool(value).ok_or_else(|| wrong("expected true or false"));
             match option.as_str() {
+                // These values select the default.
+                "com.docker.network.bridge.name" if value.is_empty() => {}
+                "com.docker.network.driver.mtu" if value == "0" => {}
                 "com.docker.network.bridge.name" => {
                     check_interface_name(value)?;
                     settings.name = Some(value.clone());
@@ -55,8 +115,8 @@ impl BridgeSettings {
                 // Docker marks its default network with this option.
                 "com.docker.network.bridge.default_bridge" => _ = yes_or_no()?,
                 "com.docker.network.bridge.host_binding_ipv4" => {
-                    let address = value.parse().map_err(|_| wrong("expected an IPv4 address"))?;
-                    settings.host_ip = Some(IpAddr::V4(address));
+                    // Despite its name, the option takes both families.
+                    settings.host_ip = Some(value.parse().map_err(|_| wrong("expected an IP address"))?);
                 }
                 "com.docker.network.driver.mtu" => {
                     settings.mtu = Some(mtu(value).map_err(wrong)?);
@@ -65,9 +125,24 @@ impl BridgeSettings {
                     check_interface_name(&format!("{value}0"))?;
                     settings.interface_prefix.clone_from(value);
                 }
-                "com.docker.network.bridge.gateway_mode_ipv4" | "com.docker.network.bridge.gateway_mode_ipv6" => {
-                    if value != "nat" {
-                        return Err(wrong("only nat is supported"));
+                "com.docker.network.bridge.gateway_mode_ipv4" => {
+                    settings.ipv4.mode = GatewayMode::parse(value, spec).map_err(wrong)?;
+                }
+                "com.docker.network.host_ipv4" if spec.driver != "overlay" => {
+                    let address = value.parse().map_err(|_| wrong("expected an IPv4 address"))?;
+                    settings.ipv4.source = Some(IpAddr::V4(address));
+                }
+                "com.docker.network.bridge.gateway_mode_ipv6" => {
+                    settings.ipv6.mode = GatewayMode::parse(value, spec).map_err(wrong)?;
+                }
+                "com.docker.network.host_ipv6" if spec.driver != "overlay" => {
+                    let address = value.parse().map_err(|_| wrong("expected an IPv6 address"))?;
+                    settings.ipv6.source = Some(IpAddr::V6(address));
+                }
+                "com.docker.network.bridge.trusted_host_interfaces" if spec.driver != "overlay" => {
+                    for name in value.split(':').filter(|name| !name.is_empty()) {
+                        check_interface_name(name)?;
+                        settings.trusted_interfaces.push(name.to_owned());
                     }
                 }
                 // The cluster assigns the identifiers.
@@ -76,7 +151,7 @@ impl BridgeSettings {
                     settings.encrypted =
                         hoist_proto::spec::encrypted(value).ok_or_else(|| wrong("expected true or false"))?;
                 }
-                _ => return Err(wrong(&format!("unknown option of the {} driver", spec.driver))),
+                _ => settings.unknown.push(option.clone()),
             }
         }
         Ok(settings)
@@ -89,6 +164,8 @@ pub(crate) struct EndpointSettings {
     pub(crate) interface: Option<String>,
     /// Names below `/proc/sys` with slashes, and their values; `IFNAME` stands for the interface.
     pub(crate) sysctls: Vec<(String, String)>,
+    /// The endpoint options that do not exist.
+    pub(crate) unknown: Vec<String>,
 }
 
 impl EndpointSettings {
@@ -121,7 +198,7 @@ impl EndpointSettings {
                 }
                 // Options for other drivers are kept and shown, but have no effect, as in Docker.
                 option if !option.starts_with("com.docker.network.endpoint.") => {}
-                _ => return Err(wrong("unknown endpoint option")),
+                _ => settings.unknown.push(option.clone()),
             }
         }
         Ok(settings)
@@ -171,16 +248,16 @@ mod tests {
             parse("bridge.enable_icc", "maybe"),
             parse("driver.mtu", "12"),
             parse("bridge.name", "a-name-that-is-too-long"),
-            parse("bridge.gateway_mode_ipv4", "routed"),
-            parse("bridge.colour", "red"),
+            parse("bridge.gateway_mode_ipv4", "isolated"),
+            parse("host_ipv4", "::1"),
         ]
         .map(Result::unwrap_err);
         insta::assert_snapshot!(refusals.join("\n"), @r#"
         driver option com.docker.network.bridge.enable_icc="maybe": expected true or false
         driver option com.docker.network.driver.mtu="12": expected a number from 68 to 65535
         interface name "a-name-that-is-too-long" cannot be used: it must have 1 to 15 characters
-        driver option com.docker.network.bridge.gateway_mode_ipv4="routed": only nat is supported
-        driver option com.docker.network.bridge.colour="red": unknown option of the bridge driver
+        driver option com.docker.network.bridge.gateway_mode_ipv4="isolated": this mode can only be used for an internal network
+        driver option com.docker.network.host_ipv4="::1": expected an IPv4 address
         "#);
     }
 

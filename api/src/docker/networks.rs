@@ -12,7 +12,7 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::EventActor;
-use hoist_network::{Endpoint, Network, Subnet};
+use hoist_network::{Endpoint, Network, Subnet, SubnetUsage, ignored_network_settings};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec};
 
 use crate::{
@@ -22,6 +22,7 @@ use crate::{
     error::ApiError,
     params::{QueryFilters, QueryParams},
     translate::{networks::endpoint, time},
+    version::ApiVersion,
 };
 
 pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Network>>, ApiError> {
@@ -66,6 +67,7 @@ fn fits(network: &Network, filters: &QueryFilters) -> bool {
 pub async fn inspect(
     With(state): With<ApiState>,
     Path(id): Path<String>,
+    version: ApiVersion,
     params: QueryParams,
 ) -> Result<Json<dto::Network>, ApiError> {
     let scoped = params.text("scope").map(str::to_owned);
@@ -83,7 +85,19 @@ pub async fn inspect(
     }
     let mut shown = show(&network);
     members(&state, &network, &mut shown).await;
+    // This machine does not know all addresses of a network that spans nodes.
+    if version >= ApiVersion(1, 52) && network.overlay.is_none() {
+        shown.status = Some(status(&network, &state.engine.networks().endpoints(&network.id).await));
+    }
     Ok(Json(shown))
+}
+
+fn status(network: &Network, endpoints: &[Endpoint]) -> dto::NetworkStatus {
+    let subnets = network.subnets.iter().map(|own| {
+        let usage = SubnetUsage::of(own, endpoints);
+        (own.subnet.to_string(), dto::SubnetStatus { in_use: usage.in_use, available: usage.available })
+    });
+    dto::NetworkStatus { ipam: dto::IpamStatus { subnets: subnets.collect() } }
 }
 
 /// Adds this machine's containers on a network.
@@ -138,7 +152,8 @@ fn show(network: &Network) -> dto::Network {
         config_only: spec.config_only,
         containers: BTreeMap::new(),
         options: spec.options.clone(),
-        labels: spec.labels.clone(),
+        labels: hoist_proto::config_hash::without_legacy(&spec.labels),
+        status: None,
     }
 }
 
@@ -172,9 +187,14 @@ pub async fn create(
     if spanning::is_requested(&body) {
         return spanning::create(&state, body).await;
     }
-    let network = state.engine.networks().create(spec(body)?).await?;
+
+    let requested = spec(body)?;
+    let network = state.engine.networks().create(requested.clone()).await?;
     publish(&state, "create", &network);
-    Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: network.id, warning: String::new() })))
+
+    // The network has the daemon's default options too, but no longer the requested pools.
+    let warning = ignored_network_settings(&NetworkSpec { ipam: requested.ipam, ..network.spec }).join("; ");
+    Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: network.id, warning })))
 }
 
 fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
@@ -211,6 +231,8 @@ fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
             aux_addresses,
         });
     }
+
+    let option = |name: &str| hoist_toolbox::parse_bool(body.options.get(name)?);
     Ok(NetworkSpec {
         name: body.name,
         driver: body.driver,
@@ -219,8 +241,8 @@ fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
         ingress: false,
         config_only: body.config_only,
         config_from: body.config_from.map(|from| from.network).filter(|name| !name.is_empty()),
-        enable_ipv4: body.enable_ipv4.unwrap_or(true),
-        enable_ipv6: body.enable_ipv6.unwrap_or(false),
+        enable_ipv4: body.enable_ipv4.or(option(NetworkSpec::ENABLE_IPV4_OPTION)).unwrap_or(true),
+        enable_ipv6: body.enable_ipv6.or(option(NetworkSpec::ENABLE_IPV6_OPTION)).unwrap_or(false),
         ipam: IpamSpec {
             driver: Some(ipam.driver).filter(|driver| driver != "default").unwrap_or_default(),
             options: ipam.options.unwrap_or_default(),

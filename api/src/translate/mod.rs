@@ -18,5 +18,5 @@ pub mod task;
 use hoist_docker::translate::{mounts, resources};
 pub use hoist_docker::{
     time,
-    translate::{create, networks, restart_policy, update_limits},
+    translate::{create, ignored_limits, networks, restart_policy, update_limits},
 };

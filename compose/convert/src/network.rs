@@ -10,10 +10,20 @@ use crate::pairs::pairs;
 
 /// The networks that a service is on, the most important first.
 fn keys(project: &Project, service: &Service) -> Vec<String> {
+    if let Some(name) = network_of_mode(service) {
+        let own = project.networks.iter().filter(|(_, network)| network.name == name);
+        return own.map(|(key, _)| key.clone()).collect();
+    }
     if service.network_mode.is_some() || predefined(project, service).is_some() {
         return Vec::new();
     }
     service.networks_by_priority().into_iter().map(str::to_owned).collect()
+}
+
+/// Returns the network that `network_mode` names, as `--network` does.
+fn network_of_mode(service: &Service) -> Option<&str> {
+    let is_name = |mode: &&str| !matches!(*mode, "" | "bridge" | "default" | "none" | "host") && !mode.contains(':');
+    service.network_mode.as_deref().filter(is_name)
 }
 
 /// Like [`keys`], with only the first of several keys that name the same network.
@@ -62,8 +72,8 @@ pub(super) fn network(
         internal: network.internal,
         attachable: network.attachable,
         ingress: false,
-        enable_ipv4: network.enable_ipv4.unwrap_or(true),
-        enable_ipv6: network.enable_ipv6.unwrap_or(false),
+        enable_ipv4: network.enables_family(false),
+        enable_ipv6: network.enables_family(true),
         ipam: IpamSpec {
             // In Compose, `default` means the built-in driver.
             driver: network.ipam.driver.clone().filter(|driver| driver != "default").unwrap_or_default(),
@@ -82,6 +92,7 @@ pub(super) fn mode(project: &Project, service: &Service, problems: &mut Conversi
     }
     match service.network_mode.as_deref().or(predefined) {
         None | Some("" | "bridge" | "default") => NetworkMode::Networks,
+        Some(_) if network_of_mode(service).is_some() => NetworkMode::Networks,
         Some("none") => NetworkMode::None,
         Some("host") => NetworkMode::Host,
         Some(text) => match (text.strip_prefix("service:"), text.strip_prefix("container:")) {
@@ -91,7 +102,7 @@ pub(super) fn mode(project: &Project, service: &Service, problems: &mut Conversi
                 problems.add(
                     &service.name,
                     format!(
-                        "invalid network_mode {text:?}: expected none, host, bridge, service:NAME or container:NAME"
+                        "invalid network_mode {text:?}: expected none, host, a network, service:NAME or container:NAME"
                     ),
                 );
                 NetworkMode::Networks
@@ -121,6 +132,8 @@ pub(super) fn attachments(
             options.ipv4_address.as_deref().and_then(|text| text.parse().map_err(|_| fail("ipv4_address", text)).ok());
         let ipv6 =
             options.ipv6_address.as_deref().and_then(|text| text.parse().map_err(|_| fail("ipv6_address", text)).ok());
+        let ipv4 = ipv4.filter(|_| !network.has_unused_subnet(false));
+        let ipv6 = ipv6.filter(|_| !network.has_unused_subnet(true));
         let link_local = options
             .link_local_ips
             .iter()
@@ -147,6 +160,11 @@ pub(super) fn attachments(
             priority: options.priority.unwrap_or(0.0) as i32,
             gateway_priority: options.gw_priority.unwrap_or(0.0) as i32,
         });
+    }
+
+    if let Some(name) = network_of_mode(service).filter(|_| attachments.is_empty()) {
+        let mac = service.mac_address.clone();
+        attachments.push(NetworkAttachment { network: name.to_owned(), mac, ..NetworkAttachment::default() });
     }
     attachments
 }
@@ -195,14 +213,7 @@ pub(super) fn ports(service: &Service, problems: &mut ConversionErrors) -> Vec<P
         if host_port.is_none() && port.published.as_deref().is_some_and(|text| !text.is_empty() && text != "0") {
             fail(format!("published {:?} is not a port or a range", port.published.as_deref().unwrap_or_default()));
         }
-        let mode = match port.mode.as_deref() {
-            None | Some("" | "ingress") => PublishMode::Ingress,
-            Some("host") => PublishMode::Host,
-            Some(other) => {
-                fail(format!("invalid mode {other:?}: expected ingress or host"));
-                continue;
-            }
-        };
+        let mode = if port.mode.as_deref() == Some("host") { PublishMode::Host } else { PublishMode::Ingress };
         ports.push(PortSpec {
             host_ip,
             host_port,

@@ -34,7 +34,8 @@ pub fn expand(project: &mut Project) -> Result<BTreeMap<String, Vec<String>>, Ve
     let with_steps: Vec<Service> =
         project.services.values().filter(|service| !service.pre_start.is_empty()).cloned().collect();
     for service in with_steps {
-        let definition = project.config_hash(&service);
+        // An upgrade must not run the steps again.
+        let definition = project.config_hash_before_0_8(&service);
         let image = project.image_of(&service);
         let mut names: Vec<String> = Vec::new();
         for (index, step) in service.pre_start.iter().enumerate() {

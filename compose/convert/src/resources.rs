@@ -12,7 +12,7 @@ pub(super) fn resources(service: &Service) -> Resources {
         nano_cpus: service.cpus.and_then(nano_cpus),
         cpu_shares: service.cpu_shares.and_then(positive),
         cpu_period: service.cpu_period.and_then(positive),
-        cpu_quota: service.cpu_quota,
+        cpu_quota: service.cpu_quota.filter(|quota| *quota != 0),
         cpu_rt_runtime: service.cpu_rt_runtime,
         cpu_rt_period: service.cpu_rt_period.and_then(positive),
         cpuset_cpus: service.cpuset.clone(),

@@ -29,11 +29,10 @@ fn apply(
         Some((key, value)) => (key, Some(value)),
         None => (option, None),
     };
+    let switch = value.map_or(Some(true), hoist_toolbox::parse_bool);
     match (key, value) {
-        ("no-new-privileges", None | Some("true")) => security.no_new_privileges = true,
-        ("no-new-privileges", Some("false")) => security.no_new_privileges = false,
-        ("writable-cgroups", None | Some("true")) => security.writable_cgroups = Some(true),
-        ("writable-cgroups", Some("false")) => security.writable_cgroups = Some(false),
+        ("no-new-privileges", _) if switch.is_some() => security.no_new_privileges = switch == Some(true),
+        ("writable-cgroups", _) if switch.is_some() => security.writable_cgroups = switch,
         ("seccomp", Some("unconfined")) => security.seccomp = SeccompChoice::Unconfined,
         ("seccomp", Some("builtin" | "default")) => security.seccomp = SeccompChoice::Default,
         ("seccomp", Some(profile)) if profile.trim_start().starts_with('{') => {
@@ -78,7 +77,7 @@ pub(super) fn namespaces(project: &Project, service: &Service, problems: &mut Co
         ipc: one("ipc", &service.ipc, &["host", "private", "shareable", "none"]),
         uts: one("uts", &service.uts, &["host"]),
         cgroup: one("cgroup", &service.cgroup, &["host", "private"]),
-        user: one("userns_mode", &service.userns_mode, &["host"]),
+        user: one("userns_mode", &service.userns_mode.clone().filter(|_| !service.keeps_user_id()), &["host"]),
     }
 }
 

@@ -39,8 +39,7 @@ secrets: {s: {file: ./missing}}
     )
     .unwrap_err();
     insta::assert_snapshot!(problems.join("\n"), @r#"
-    service "a": credential_spec is not supported yet
-    service "a": isolation is not supported yet
+    service "a": invalid isolation "hyperv": Linux only supports default
     service "a": image "demo-a" is not on this machine; build it first: hoist compose build a
     service "b": use_api_socket is not supported yet
     service "b": volumes of type npipe are not supported (/x)

@@ -11,6 +11,10 @@ pub(super) fn check(project: &Project, inputs: &ConversionInputs, problems: &mut
                 problems.add(&service.name, format!("{key} is not supported yet"));
             }
         }
+        let isolation = service.isolation.as_deref().unwrap_or_default();
+        if !isolation.is_empty() && !isolation.eq_ignore_ascii_case("default") {
+            problems.add(&service.name, format!("invalid isolation {isolation:?}: Linux only supports default"));
+        }
         if !service.models.is_empty() {
             problems.add(
                 &service.name,
@@ -55,13 +59,6 @@ pub(super) fn check(project: &Project, inputs: &ConversionInputs, problems: &mut
 
 fn keys(service: &Service) -> Vec<(&'static str, bool)> {
     vec![
-        ("cpu_count", service.cpu_count.is_some()),
-        ("cpu_percent", service.cpu_percent.is_some()),
-        ("credential_spec", service.credential_spec.is_some()),
-        (
-            "isolation",
-            service.isolation.as_deref().is_some_and(|isolation| !isolation.is_empty() && isolation != "default"),
-        ),
         ("pre_start with per_replica", service.pre_start.iter().any(|step| step.per_replica)),
         ("provider", service.provider.is_some()),
         ("use_api_socket", service.use_api_socket),

@@ -109,6 +109,8 @@ pub(super) struct ShortMount {
     pub selinux: Option<String>,
     pub consistency: Option<String>,
     pub bind: bool,
+    /// The options that do not exist, which Docker Compose ignores.
+    pub unknown: Vec<String>,
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`.
@@ -140,7 +142,7 @@ pub(super) fn mount(text: &str) -> Result<ShortMount, String> {
                 mount.propagation = Some(option.to_owned());
             }
             "consistent" | "cached" | "delegated" => mount.consistency = Some(option.to_owned()),
-            other => return Err(bad(&format!("unknown option \"{other}\""))),
+            other => mount.unknown.push(other.to_owned()),
         }
     }
     Ok(mount)
@@ -236,8 +238,9 @@ mod tests {
     fn short_mount_and_device_syntax_is_parsed() {
         assert!(mount("./a:/b:ro,z").is_ok_and(|m| m.bind && m.read_only && m.selinux.as_deref() == Some("z")));
         assert!(mount("data:/b:nocopy").is_ok_and(|m| !m.bind && m.nocopy));
+        assert!(mount("a:/b:roz").is_ok_and(|m| !m.read_only && m.unknown == ["roz"]));
         assert!(mount("/only").is_ok_and(|m| m.source.is_none() && !m.bind));
-        for text in ["", ":", "a:", ":/b", "a:/b:c:d", "a:/b:what"] {
+        for text in ["", ":", "a:", ":/b", "a:/b:c:d"] {
             assert!(mount(text).is_err(), "{text}");
         }
         assert_eq!(device("/dev/sda:/dev/xvda:r"), Ok(("/dev/sda", "/dev/xvda", "r")));

@@ -9,9 +9,11 @@ mod build;
 mod container;
 mod deploy;
 mod develop;
+mod docker_hash;
 mod extensions;
 mod graph;
 pub mod hoist_keys;
+mod ignored;
 mod mounts;
 mod network;
 mod print;
@@ -32,6 +34,7 @@ pub use deploy::{
     Resources, RestartPolicy, UpdateConfig,
 };
 pub use develop::{Develop, DevelopWatchRule, WatchAction};
+pub use docker_hash::DockerHash;
 pub use extensions::ExtensionFields;
 pub use graph::{CycleError, DependencyOrder};
 pub use mounts::{BindOptions, FileMount, ImageOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};

@@ -54,6 +54,9 @@ pub struct Project {
     /// Services that no active profile enables.
     #[serde(default, deserialize_with = "named", skip_serializing_if = "Map::is_empty")]
     pub disabled_services: Map<Service>,
+    /// Set by [`Project::record_docker_hashes`]. It is sent as an extension, which older daemons ignore.
+    #[serde(default, rename = "x-hoist-docker-hashes", skip_serializing_if = "Map::is_empty")]
+    pub docker_hashes: Map<String>,
     #[serde(flatten)]
     pub extensions: ExtensionFields,
 }
@@ -105,6 +108,7 @@ impl Project {
         printed.active_profiles.clear();
         printed.compatibility = false;
         printed.disabled_services.clear();
+        printed.docker_hashes.clear();
         for secret in printed.secrets.values_mut() {
             secret.content = None;
         }
@@ -136,6 +140,25 @@ impl Project {
     /// stays the same, no new containers are needed. It does not include how many there are, when they start, how
     /// the image is obtained, and the `x-` keys of other tools.
     pub fn config_hash(&self, service: &Service) -> String {
+        let mut hashed = service.clone();
+        for network in hashed.networks.values_mut() {
+            let Some(options) = network.as_mut().filter(|options| !options.extensions.is_empty()) else { continue };
+            options.extensions.0.clear();
+            network.take_if(|options| *options == Default::default());
+        }
+
+        let files = hashed.secrets.iter_mut().chain(&mut hashed.configs).map(|file| &mut file.extensions);
+        let hooks = hashed.post_start.iter_mut().chain(&mut hashed.pre_stop).map(|hook| &mut hook.extensions);
+        let devices = hashed.devices.iter_mut().map(|device| &mut device.extensions);
+        for fields in files.chain(hooks).chain(devices) {
+            fields.0.retain(|key, _| key.starts_with("x-hoist-"));
+        }
+        self.config_hash_before_0_8(&hashed)
+    }
+
+    /// Like [`config_hash`](Self::config_hash), but counts the `x-` keys in a service's networks, secrets, configs, hooks
+    /// and devices. Containers that have this hash are up to date as well.
+    pub fn config_hash_before_0_8(&self, service: &Service) -> String {
         let mut hashed = service.clone();
         hashed.build = None;
         hashed.pull_policy = None;

@@ -47,6 +47,18 @@ pub struct NetworkSpec {
     pub ipam: IpamSpec,
 }
 
+impl NetworkSpec {
+    /// Driver options that enable an address family, unless the request decides that itself.
+    pub const ENABLE_IPV4_OPTION: &str = "com.docker.network.enable_ipv4";
+    pub const ENABLE_IPV6_OPTION: &str = "com.docker.network.enable_ipv6";
+
+    /// Returns the pools with a subnet of an address family that is disabled. They have no effect.
+    pub fn unused_pools(&self) -> impl Iterator<Item = &IpamPool> {
+        let is_enabled = |subnet: &String| if subnet.contains(':') { self.enable_ipv6 } else { self.enable_ipv4 };
+        self.ipam.pools.iter().filter(move |pool| !pool.subnet.as_ref().is_none_or(is_enabled))
+    }
+}
+
 impl Default for NetworkSpec {
     fn default() -> Self {
         Self {

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::label;
-use hoist_proto::spec::{ContainerSpec, FileContent, Mount, NamespaceMode, NetworkMode, RestartPolicy, SeccompChoice};
+use hoist_proto::spec::{
+    ContainerSpec, FileContent, Mount, NamespaceMode, NetworkMode, NetworkSpec, RestartPolicy, SeccompChoice,
+};
 use hoist_proto::unit::parse_bytes;
 
 use super::{job, labels, mounts};
@@ -64,6 +66,16 @@ impl EngineInner {
         check_limits_and_profiles(&spec)
     }
 
+    pub(crate) async fn ignored_settings(&self, mut spec: ContainerSpec, planned: &[NetworkSpec]) -> Vec<String> {
+        self.options.defaults.fill(&mut spec);
+
+        // Errors are reported when the container is created.
+        let mut warnings = check(&spec).unwrap_or_default();
+        warnings.extend(crate::spec::check_limits(&spec, &self.options.cgroup_parent).unwrap_or_default());
+        warnings.extend(self.ignored_network_settings(&spec, planned).await);
+        warnings
+    }
+
     async fn create_all(
         self: &Arc<Self>,
         id: &ContainerId,
@@ -74,11 +86,8 @@ impl EngineInner {
         if !spec.ports.is_empty() || spec.publish_all {
             // A published port that cannot be reached looks fine otherwise, so the user needs a warning.
             warnings.extend(self.options.networks.warnings().await);
-            if self.has_only_internal_networks(&spec).await {
-                warnings
-                    .push("ports are not published until the container is on a network that is not internal".into());
-            }
         }
+        warnings.extend(self.ignored_network_settings(&spec, &[]).await);
         warnings.extend(mounts::api_socket::other_engine_warning(&spec, self.options.api_socket.as_deref()));
         self.choose_runtime(&mut spec)?;
         let wanted = platform(&spec)?;
@@ -299,7 +308,7 @@ fn platform(spec: &ContainerSpec) -> Result<Option<hoist_image::Platform>> {
 /// Validates everything that can be checked from the spec alone. Returns warnings.
 fn check(spec: &ContainerSpec) -> Result<Vec<String>> {
     let refuse = |why: String| Err(EngineError::InvalidParameter(why));
-    let mut warnings = Vec::new();
+    let mut warnings = crate::logging::ignored_options(&spec.logging);
     storage_size(&spec.storage_options)?;
     if spec.auto_remove && spec.restart != RestartPolicy::No {
         return refuse("can't create 'AutoRemove' container with restart policy".into());

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
-use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, PortSpec, Protocol};
+use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, Protocol};
 
 use crate::cluster_networks::NetworkJoinRequest;
 use crate::container::ContainerHandle;
@@ -121,13 +121,38 @@ impl EngineInner {
         }
     }
 
-    pub(super) async fn has_only_internal_networks(&self, spec: &ContainerSpec) -> bool {
+    /// Returns warnings about a container's network settings that have no effect. `planned` has networks that need not
+    /// exist yet.
+    pub(super) async fn ignored_network_settings(&self, spec: &ContainerSpec, planned: &[NetworkSpec]) -> Vec<String> {
+        let options = spec.networks.iter().map(|attachment| &attachment.driver_options);
+        let mut warnings: Vec<String> = options.flat_map(hoist_network::ignored_endpoint_options).collect();
+        if !spec.ports.is_empty() || spec.publish_all {
+            warnings.extend(self.unpublished_ports_warning(spec, planned).await);
+        }
+        warnings
+    }
+
+    async fn unpublished_ports_warning(&self, spec: &ContainerSpec, planned: &[NetworkSpec]) -> Option<String> {
+        let mut warning = None;
         for attachment in &spec.networks {
-            if !self.options.networks.inspect(&attachment.network).await.is_ok_and(|network| network.spec.internal) {
-                return false;
+            let network = match planned.iter().find(|network| network.name == attachment.network) {
+                Some(network) => network.clone(),
+                None => self.options.networks.inspect(&attachment.network).await.ok()?.spec,
+            };
+
+            if matches!(network.driver.as_str(), "macvlan" | "ipvlan") {
+                warning = Some(format!(
+                    "ports are not published: on the {} network {}, all ports are open at the container's own address",
+                    network.driver, network.name
+                ));
+            } else if network.internal {
+                let text = "ports are not published until the container is on a network that is not internal";
+                warning.get_or_insert_with(|| text.to_owned());
+            } else {
+                return None;
             }
         }
-        !spec.networks.is_empty()
+        warning
     }
 
     /// Connects a starting container to its networks.

@@ -1,10 +1,11 @@
 //! Adapts an OCI spec to this host's kernel. As in Docker, hints that the kernel does not support are dropped with a
-//! warning. Unlike in Docker, a limit that it cannot enforce is an error.
+//! warning, and so are limits for which an ordinary user has no cgroup. Any other limit that cannot be enforced is an
+//! error.
 
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use hoist_proto::spec::{ContainerSpec, Resources};
-use hoist_runtime::cgroup::CgroupSupport;
+use hoist_runtime::cgroup::{CgroupSupport, delegated_controllers};
 use oci_spec::runtime::LinuxResources;
 
 use super::{find_blocks, limits};
@@ -39,7 +40,45 @@ pub(crate) fn check_limits(spec: &ContainerSpec, default_parent: &str) -> Result
 /// Removes the hints that cgroups below `parent` do not support from the limits that were derived from `given`. Returns
 /// a warning for each.
 pub(crate) fn drop_unsupported_hints(resources: &mut LinuxResources, given: &Resources, parent: &str) -> Vec<String> {
-    drop_hints(resources, given, |names| cgroup_support(parent).is_none_or(|support| support.has_any(names)))
+    let mut warnings = delegated_controllers().map(|list| drop_undelegated(resources, &list)).unwrap_or_default();
+    let has_file = |names: &[&str]| cgroup_support(parent).is_none_or(|support| support.has_any(names));
+    warnings.extend(drop_hints(resources, given, has_file));
+    warnings
+}
+
+/// Removes the limits whose controllers an ordinary user was not given. Returns a warning for each controller.
+fn drop_undelegated(resources: &mut LinuxResources, controllers: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut lacks = |controller: &str, what: &str| {
+        let is_missing = !controllers.split([' ', ',']).any(|name| name == controller);
+        if is_missing {
+            warnings.push(format!(
+                "{what} is ignored: an ordinary user needs a cgroup with the {controller} controller, as in a batch \
+                 job, or by \"systemd-run --user --scope -p Delegate=yes\""
+            ));
+        }
+        is_missing
+    };
+
+    if resources.memory().is_some() && lacks("memory", "the memory limit") {
+        resources.set_memory(None);
+    }
+    if resources.pids().is_some() && lacks("pids", "the limit of processes") {
+        resources.set_pids(None);
+    }
+    if resources.block_io().is_some() && lacks("io", "the block I/O limit") {
+        resources.set_block_io(None);
+    }
+    if let Some(cpu) = resources.cpu_mut() {
+        let limits_time = cpu.shares().is_some() || cpu.quota().is_some() || cpu.period().is_some();
+        if limits_time && lacks("cpu", "the CPU limit") {
+            cpu.set_shares(None).set_quota(None).set_period(None);
+        }
+        if (cpu.cpus().is_some() || cpu.mems().is_some()) && lacks("cpuset", "the CPU set") {
+            cpu.set_cpus(None).set_mems(None);
+        }
+    }
+    warnings
 }
 
 /// Returns `None` if no cgroup can be created now; the container's start then reports the reason.

@@ -31,10 +31,6 @@ impl NetworkCore {
         let bridged = matches!(kinds.first(), Some(NetworkBackend::Bridge(_)));
         let result = self.open_sandbox(container, bridged, request.dns).and_then(|sandbox| {
             let endpoints = networks.into_iter().map(|r| self.join(container, r)).collect::<Result<Vec<_>, _>>()?;
-            // On macvlan and ipvlan, the ports would be open to the whole LAN instead of where they were requested.
-            if !request.ports.is_empty() && endpoints.iter().all(|endpoint| endpoint.host_interface.is_none()) {
-                return Err(Error::NotPublishable(container.to_owned()));
-            }
             if let Some(held) = self.containers.get_mut(container) {
                 held.record.requested_ports = request.ports;
             }
@@ -124,6 +120,7 @@ impl NetworkCore {
             .and_then(|_| self.save(container));
         if let Err(error) = finish {
             let _ = self.leave(container, &endpoint.network);
+            let _ = self.sync_open_ports(container);
             return Err(error);
         }
         self.start_name_server(container);
@@ -192,6 +189,7 @@ impl NetworkCore {
         }
         let unpublished = self.unpublish_all(container);
         let Some(mut held) = self.containers.remove(container) else { return Ok(()) };
+        let closed = self.sync_open_ports(container);
         if self.containers.len() < self.containers.capacity() / 8 {
             self.containers.shrink_to_fit();
         }
@@ -223,7 +221,7 @@ impl NetworkCore {
         // Close everything that is open in the namespace, so that the kernel can destroy it.
         drop((held, live));
         let unpinned = netns::unpin(&path).map_err(|source| Error::Namespace { path, action: "unpin", source });
-        unpublished.and(cut).and(forgotten).and(unpinned)
+        unpublished.and(closed).and(cut).and(forgotten).and(unpinned)
     }
 }
 

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use super::{NetworkBackend, NetworkCore, refused, refused_batch, sysctl};
 use crate::error::Error;
-use crate::firewall::BridgeRules;
+use crate::firewall::{BridgeRules, DirectAccess};
 use crate::ident::fnv;
 use crate::mac::MacAddress;
 use crate::model::{Endpoint, Network};
 use crate::netlink::NetlinkBatch;
-use crate::settings::BridgeSettings;
+use crate::settings::{BridgeSettings, GatewayMode};
 
 /// When a network's bridge is deleted.
 #[derive(Debug, Clone, Copy)]
@@ -25,14 +25,30 @@ pub(super) fn label(instance: &str, network: &str) -> String {
 }
 
 pub(super) fn rules(network: &Network, bridge: &str, settings: &BridgeSettings) -> BridgeRules {
-    let subnets = network.subnets.iter().map(|own| own.subnet);
-    let hidden = settings.masquerade && !network.spec.internal;
-    BridgeRules {
-        bridge: bridge.to_owned(),
-        internal: network.spec.internal,
-        icc: settings.icc,
-        masquerade: if hidden { subnets.collect() } else { Vec::new() },
+    let internal = network.spec.internal;
+    let mut rules = BridgeRules { bridge: bridge.to_owned(), internal, icc: settings.icc, ..BridgeRules::default() };
+    if internal {
+        return rules;
     }
+
+    for subnet in network.subnets.iter().map(|own| own.subnet) {
+        let v6 = subnet.is_ipv6();
+        let gateway = settings.gateway(v6);
+        if settings.masquerade && gateway.mode != GatewayMode::Routed {
+            rules.masquerade.push(subnet);
+            rules.sources.extend(gateway.source);
+        }
+
+        match gateway.mode {
+            GatewayMode::Routed => rules.direct.push(DirectAccess::OpenPorts { v6 }),
+            GatewayMode::NatUnprotected => rules.direct.push(DirectAccess::Everything { v6 }),
+            GatewayMode::Nat | GatewayMode::Isolated => {
+                let trusted = settings.trusted_interfaces.iter().cloned();
+                rules.direct.extend(trusted.map(|interface| DirectAccess::OpenPortsFrom { v6, interface }));
+            }
+        }
+    }
+    rules
 }
 
 impl NetworkCore {
@@ -62,7 +78,7 @@ impl NetworkCore {
                 })?
             }
         };
-        self.prepare_bridge(network, name)?;
+        self.prepare_bridge(network, name, settings)?;
         let mut batch = NetlinkBatch::default();
         if let Some(mtu) = settings.mtu.filter(|m| *m != link.mtu) {
             batch.set_mtu(name, mtu);
@@ -118,7 +134,7 @@ impl NetworkCore {
     }
 
     /// Applies the kernel settings that a bridge needs.
-    fn prepare_bridge(&self, network: &Network, name: &str) -> Result<(), Error> {
+    fn prepare_bridge(&self, network: &Network, name: &str, settings: &BridgeSettings) -> Result<(), Error> {
         if network.spec.enable_ipv4 {
             // Lets the host reach ports that are published on its loopback address. The firewall prevents containers
             // from using this.
@@ -127,7 +143,8 @@ impl NetworkCore {
                 sysctl::enable_forwarding(false)?;
             }
         }
-        if network.spec.enable_ipv6 {
+        // An isolated bridge must not have a link-local address either.
+        if network.spec.enable_ipv6 && settings.gateway(true).mode != GatewayMode::Isolated {
             sysctl::set(&format!("net/ipv6/conf/{name}/disable_ipv6"), "0")?;
             sysctl::set(&format!("net/ipv6/conf/{name}/accept_dad"), "0")?;
             // The host is the router here, and must not accept routes from containers.
@@ -180,7 +197,8 @@ impl NetworkCore {
 
 fn bridge_addresses(network: &Network, settings: &BridgeSettings) -> Vec<(IpAddr, u8)> {
     let all = network.subnets.iter().map(|own| (own.gateway, own.subnet.prefix()));
-    all.filter(|(address, _)| address.is_ipv6() || !settings.inhibit_ipv4).collect()
+    let connected = all.filter(|(address, _)| settings.gateway(address.is_ipv6()).mode != GatewayMode::Isolated);
+    connected.filter(|(address, _)| address.is_ipv6() || !settings.inhibit_ipv4).collect()
 }
 
 /// Returns a locally administered address that stays the same as long as the network exists.

@@ -31,19 +31,22 @@ pub(super) struct DirectNetwork {
 
 /// The settings from the driver options.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct DirectSettings {
+pub(super) struct DirectSettings {
     parent: Option<String>,
     kind: StackedLinkKind,
     mtu: Option<u32>,
     interface_prefix: String,
+    /// The options that the driver does not have.
+    pub(super) unknown: Vec<String>,
 }
 
 impl DirectSettings {
-    fn parse(spec: &NetworkSpec, default_mtu: Option<u32>) -> Result<Self, Error> {
+    pub(super) fn parse(spec: &NetworkSpec, default_mtu: Option<u32>) -> Result<Self, Error> {
         let ipvlan = spec.driver == "ipvlan";
         let (mut mode, mut flags) = (IpVlanMode::L2, IpVlanFlags::Bridge);
         let kind = StackedLinkKind::Macvlan(MacvlanMode::Bridge);
-        let mut settings = Self { parent: None, kind, mtu: default_mtu, interface_prefix: "eth".into() };
+        let mut settings =
+            Self { parent: None, kind, mtu: default_mtu, interface_prefix: "eth".into(), unknown: Vec::new() };
         for (option, value) in &spec.options {
             let wrong = |reason: &str| Error::DriverOption {
                 option: option.clone(),
@@ -88,8 +91,7 @@ impl DirectSettings {
                     check_interface_name(&format!("{value}0"))?;
                     settings.interface_prefix.clone_from(value);
                 }
-                _ if ipvlan => return Err(wrong("unknown option of the ipvlan driver")),
-                _ => return Err(wrong("unknown option of the macvlan driver")),
+                _ => settings.unknown.push(option.clone()),
             }
         }
         if ipvlan {

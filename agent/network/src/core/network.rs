@@ -75,6 +75,12 @@ impl NetworkCore {
         overlay: Option<Overlay>,
     ) -> Result<Network, Error> {
         let mut settings = BridgeSettings::parse(&spec, self.options.mtu)?;
+        if self.place.is_rootless() && settings.needs_host_routing() {
+            let reason = "the gateway modes routed and nat-unprotected, host_ipv4, host_ipv6 and \
+                          trusted_host_interfaces need a daemon that runs as root";
+            return Err(Error::Config { network: spec.name, reason: reason.to_owned() });
+        }
+
         let id = ident::random_id();
         let name = settings.name.clone().or(bridge_name).unwrap_or_else(|| format!("hst-{}", &id[..11]));
         if let Some(other) = self.networks.values().find(|n| n.network.bridge.as_ref() == Some(&name)) {

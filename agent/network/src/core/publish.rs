@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::firewall::{Conntrack, Firewall, PortForwardEntry};
 use crate::netlink::NetlinkError;
 use crate::ports::PortTarget;
+use crate::settings::GatewayMode;
 use crate::store::ContainerNetworkRecord;
 
 impl NetworkCore {
@@ -45,6 +46,8 @@ impl NetworkCore {
     /// Publishes the requested ports if the host can reach the container, and withdraws them if it cannot, as on an
     /// internal network. Returns the ports that it has published.
     pub(super) fn sync_requested_ports(&mut self, container: &str) -> Result<Vec<PublishedPort>, Error> {
+        self.sync_open_ports(container)?;
+
         let record = self.containers.get(container).map(|held| &held.record);
         let Some(record) = record.filter(|record| !record.requested_ports.is_empty()) else { return Ok(Vec::new()) };
         let target = self.target(record);
@@ -129,19 +132,31 @@ impl NetworkCore {
             // The host cannot reach containers that are connected directly to its interface.
             let reached = record.endpoints.iter().filter(|e| e.host_interface.is_some());
             let Some(endpoint) = super::route::default_route_endpoint(reached, v6) else { continue };
+            let settings = match self.networks.get(&endpoint.network).map(|n| &n.kind) {
+                Some(NetworkBackend::Bridge(bridge)) => Some(&bridge.settings),
+                _ => None,
+            };
+            let is_routed = settings.is_some_and(|settings| settings.gateway(v6).mode == GatewayMode::Routed);
             if v6 {
                 target.ipv6 = endpoint.ipv6.map(|(a, _)| a);
+                target.routed6 = is_routed;
             } else {
                 target.ipv4 = endpoint.ipv4.map(|(a, _)| a);
-                if let Some(NetworkBackend::Bridge(bridge)) = self.networks.get(&endpoint.network).map(|n| &n.kind) {
-                    target.host_ip = bridge.settings.host_ip;
-                }
+                target.routed4 = is_routed;
+                target.host_ip = settings.and_then(|settings| settings.host_ip);
             }
         }
+
+        let default = self.networks.values().find(|net| net.network.spec.name == "bridge");
+        target.default_gateway = default.and_then(|net| net.network.gateway(false));
         target
     }
 }
 
 pub(super) fn forwards(ports: &[PublishedPort], target: &PortTarget) -> Vec<PortForwardEntry> {
-    ports.iter().filter_map(|p| Some(PortForwardEntry::new(p, target.for_host(p.host_ip)?))).collect()
+    let forward = |port: &PublishedPort| {
+        let entry = PortForwardEntry::new(port, target.for_host(port.host_ip)?);
+        Some(PortForwardEntry { on_all_gateways: target.default_gateway == Some(port.host_ip), ..entry })
+    };
+    ports.iter().filter_map(forward).collect()
 }

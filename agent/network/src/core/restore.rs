@@ -15,7 +15,7 @@ use super::{
     refused, refused_batch,
 };
 use crate::error::Error;
-use crate::firewall::{BridgeRules, MeshRules, PortForwardEntry};
+use crate::firewall::{BridgeRules, MeshRules, PortRules};
 use crate::model::Network;
 use crate::netlink::{NetlinkBatch, NetlinkError};
 use crate::netns;
@@ -57,7 +57,7 @@ impl NetworkCore {
         // The predefined networks need the table when they are created. The ports of running containers stay in it:
         // to restore a thousand of them takes seconds.
         let records = self.store.load_records()?;
-        let ports = records.iter().flat_map(|record| forwards(&record.ports, &self.target(record))).collect();
+        let ports = self.port_rules(records.iter());
         if let Err(error) = self.write_firewall(ports) {
             tracing::warn!(%error, "published ports are closed until their containers are restored");
             self.rebuild_firewall()?;
@@ -96,11 +96,23 @@ impl NetworkCore {
 
     /// Writes all firewall rules again, in a single step.
     pub(super) fn replace_firewall(&mut self) -> Result<(), NetlinkError> {
-        let ports = self.containers.values().flat_map(|c| forwards(&c.record.ports, &self.target(&c.record))).collect();
+        let ports = self.port_rules(self.containers.values().map(|held| &held.record));
         self.write_firewall(ports)
     }
 
-    fn write_firewall(&mut self, ports: Vec<PortForwardEntry>) -> Result<(), NetlinkError> {
+    fn port_rules<'a>(&self, records: impl Iterator<Item = &'a ContainerNetworkRecord>) -> PortRules {
+        let mut rules = PortRules::default();
+        for record in records {
+            rules.forwards.extend(forwards(&record.ports, &self.target(record)));
+            let open = self.open_ports(record);
+            if !open.is_empty() {
+                rules.open.insert(record.container.clone(), open);
+            }
+        }
+        rules
+    }
+
+    fn write_firewall(&mut self, ports: PortRules) -> Result<(), NetlinkError> {
         let bridges: Vec<BridgeRules> = self
             .networks
             .values()
@@ -109,7 +121,7 @@ impl NetworkCore {
             .collect();
         let mesh =
             MeshRules { bridges: self.mesh_bridges(), machines: self.mesh_machines(), forwards: self.mesh_forwards() };
-        self.firewall.replace(&bridges, &ports, &mesh)
+        self.firewall.replace(&bridges, ports, &mesh)
     }
 
     /// Creates the networks `bridge`, `host` and `none`, which every machine has.

@@ -1,6 +1,6 @@
 //! The elements of the table's maps.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hoist_proto::spec::PublishedPort;
 
@@ -17,6 +17,8 @@ pub(crate) struct PortForwardEntry {
     pub(crate) protocol: u8,
     pub(crate) target: IpAddr,
     pub(crate) target_port: u16,
+    /// Whether containers also reach the port at the gateway of their own network.
+    pub(crate) on_all_gateways: bool,
 }
 
 impl PortForwardEntry {
@@ -27,6 +29,7 @@ impl PortForwardEntry {
             protocol: port.protocol.number(),
             target,
             target_port: port.container_port,
+            on_all_gateways: false,
         }
     }
 
@@ -38,6 +41,11 @@ impl PortForwardEntry {
             (IpAddr::V6(_), true) => PORTS6,
             (IpAddr::V6(_), false) => PORTS6_AT,
         }
+    }
+
+    /// Returns the element for the map of ports on all gateways, whose keys have no address.
+    pub(super) fn gateway_element(&self) -> Option<SetElement> {
+        self.on_all_gateways.then(|| Self { host: Ipv4Addr::UNSPECIFIED.into(), ..*self }.element())
     }
 
     pub(super) fn element(&self) -> SetElement {
@@ -131,7 +139,7 @@ fn push_address(bytes: &mut Vec<u8>, address: IpAddr) {
     bytes.extend(octets(address));
 }
 
-fn octets(address: IpAddr) -> Vec<u8> {
+pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(a) => a.octets().into(),
         IpAddr::V6(a) => a.octets().into(),

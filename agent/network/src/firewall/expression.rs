@@ -162,10 +162,20 @@ impl RuleBuilder<'_, '_> {
 
     /// Matches if the destination is an address of this host.
     pub(super) fn destination_is_local(&mut self) -> &mut Self {
+        self.local_destination(0)
+    }
+
+    /// Matches if the destination is an address of the interface on which the packet has arrived.
+    pub(super) fn destination_is_input_interface(&mut self) -> &mut Self {
+        const NFTA_FIB_F_IIF: u32 = 1 << 3;
+        self.local_destination(NFTA_FIB_F_IIF)
+    }
+
+    fn local_destination(&mut self, flags: u32) -> &mut Self {
         const NFTA_FIB_F_DADDR: u32 = 1 << 1;
         const ADDRESS_TYPE: u32 = 3;
         self.add("fib", |a| {
-            a.be32(1, R0).be32(2, ADDRESS_TYPE).be32(3, NFTA_FIB_F_DADDR);
+            a.be32(1, R0).be32(2, ADDRESS_TYPE).be32(3, NFTA_FIB_F_DADDR | flags);
         });
         self.is(R0, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
     }
@@ -265,10 +275,23 @@ impl RuleBuilder<'_, '_> {
         self.add("masq", |_| {});
     }
 
+    /// Replaces the connection's source address with the one in a register.
+    pub(super) fn snat(&mut self, v6: bool, address: u32) {
+        const NFT_NAT_SNAT: u32 = 0;
+        let family = if v6 { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 };
+        self.add("nat", |a| {
+            a.be32(1, NFT_NAT_SNAT).be32(2, family as u32).be32(3, address);
+        });
+    }
+
     pub(super) fn verdict(&mut self, verdict: Verdict<'_>) {
         self.add("immediate", |a| {
             a.be32(1, VERDICT_REGISTER).nest(2, |d| verdict.write(d));
         });
+    }
+
+    pub(super) fn family(&mut self, v6: bool) -> &mut Self {
+        if v6 { self.ipv6() } else { self.ipv4() }
     }
 
     pub(super) fn ipv4(&mut self) -> &mut Self {

@@ -7,7 +7,7 @@
 //! published                     map lookup: address, protocol, port → container, port; or the mesh's chain
 //! mesh        mangle            replies to connections from another machine return to it (see `mesh`)
 //! forward     filter            replies pass; leaving an internal bridge, entering any bridge: its chain
-//! enter-BR                      from BR itself, or through a published port; nothing else
+//! enter-BR                      from BR itself, through a published port, or as `direct` allows
 //! post-BR     srcnat            leaving BR's subnet: the host's address; back into BR: the bridge's
 //! ```
 //!
@@ -22,6 +22,7 @@
 
 mod balance;
 mod conntrack;
+mod direct;
 mod elements;
 mod exit;
 mod expression;
@@ -39,6 +40,7 @@ mod wire;
 
 pub(crate) use balance::{VipBackends, VipBalancer};
 pub(crate) use conntrack::Conntrack;
+pub(crate) use direct::{DirectAccess, OpenPort};
 pub(crate) use elements::PortForwardEntry;
 pub(crate) use iptables::BRIDGE_PREFIX;
 pub(crate) use legacy::programs_dropping_packets as legacy_dropping;
@@ -46,4 +48,4 @@ pub(crate) use mesh::{MeshForward, MeshMachine, mark};
 pub(crate) use names::FirewallNames;
 pub(crate) use resolver::ResolverPort;
 pub(crate) use silence::block_sources;
-pub(crate) use table::{BridgeRules, Firewall, MeshRules};
+pub(crate) use table::{BridgeRules, Firewall, MeshRules, PortRules};

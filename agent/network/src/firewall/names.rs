@@ -53,6 +53,11 @@ pub(super) const PORTS6: &str = "ports6";
 /// Published ports of one host address: address, protocol and port → container's address and port.
 pub(super) const PORTS4_AT: &str = "ports4-at";
 pub(super) const PORTS6_AT: &str = "ports6-at";
+/// Ports of the default network's gateway, which containers also reach at their own: like [`PORTS4`].
+pub(super) const GATEWAY_PORTS: &str = "gateway-ports";
+/// Ports that are open at containers' own addresses: address, protocol and port.
+pub(super) const OPEN_PORTS4: &str = "open4";
+pub(super) const OPEN_PORTS6: &str = "open6";
 
 /// The chain for packets that enter a bridge.
 pub(super) fn enter_chain(bridge: &str) -> String {

@@ -1,13 +1,17 @@
 //! The table: its fixed part, and the parts that change with networks and ports.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 
-use super::elements::{PortForwardEntry, SetElement};
+use super::direct::{DirectAccess, OpenPort};
+use super::elements::{PortForwardEntry, SetElement, octets};
 use super::expression::{MetaKey, PayloadBase, R0, RuleBuilder, VERDICT_REGISTER, Verdict, interface};
 use super::mesh::{MeshForward, MeshMachine};
 use super::names::{
-    self, BRIDGE_EGRESS_MAP, BRIDGE_INGRESS_MAP, BRIDGES_SET, FORWARD_CHAIN, FirewallNames, OUTPUT_CHAIN, PORTS4,
-    PORTS4_AT, PORTS6, PORTS6_AT, POSTROUTING_CHAIN, PREROUTING_CHAIN, PUBLISHED_CHAIN, RAW_CHAIN, SOURCES4, SOURCES6,
+    self, BRIDGE_EGRESS_MAP, BRIDGE_INGRESS_MAP, BRIDGES_SET, FORWARD_CHAIN, FirewallNames, GATEWAY_PORTS, OPEN_PORTS4,
+    OPEN_PORTS6, OUTPUT_CHAIN, PORTS4, PORTS4_AT, PORTS6, PORTS6_AT, POSTROUTING_CHAIN, PREROUTING_CHAIN,
+    PUBLISHED_CHAIN, RAW_CHAIN, SOURCES4, SOURCES6,
 };
 use super::objects::{self, NftSet, SET_FLAG_MAP};
 use super::wire::{self, INET, NftTransaction};
@@ -42,7 +46,7 @@ pub(super) mod kind {
 }
 
 /// A bridge's settings for the firewall.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BridgeRules {
     pub(crate) bridge: String,
     /// Blocks all traffic from and to other networks.
@@ -51,6 +55,17 @@ pub(crate) struct BridgeRules {
     pub(crate) icc: bool,
     /// Subnets whose addresses are replaced with the host's when packets leave.
     pub(crate) masquerade: Vec<Subnet>,
+    /// The host's addresses to use for that, at most one of each family.
+    pub(crate) sources: Vec<IpAddr>,
+    pub(crate) direct: Vec<DirectAccess>,
+}
+
+/// The table's entries for the published ports of all containers.
+#[derive(Debug, Default)]
+pub(crate) struct PortRules {
+    pub(crate) forwards: Vec<PortForwardEntry>,
+    /// The open ports, by container.
+    pub(crate) open: BTreeMap<String, BTreeSet<OpenPort>>,
 }
 
 /// The nftables table of one daemon.
@@ -60,6 +75,8 @@ pub(crate) struct Firewall {
     pub(super) table: String,
     /// The redirect for outbound connections, if the namespace has no link to the host.
     pub(super) exit: Option<UplinkRedirect>,
+    /// The open ports that the table has now, by container.
+    pub(super) open_ports: BTreeMap<String, BTreeSet<OpenPort>>,
 }
 
 /// The table's entries for the routing mesh.
@@ -73,7 +90,7 @@ pub(crate) struct MeshRules {
 impl Firewall {
     /// Opens a socket in the calling thread's network namespace.
     pub(crate) fn open(names: &FirewallNames) -> io::Result<Self> {
-        Ok(Self { socket: wire::open()?, table: names.table.clone(), exit: None })
+        Ok(Self { socket: wire::open()?, table: names.table.clone(), exit: None, open_ports: BTreeMap::new() })
     }
 
     /// Replaces the table in one step, whatever its state. Existing connections continue, because connection tracking
@@ -81,7 +98,7 @@ impl Firewall {
     pub(crate) fn replace(
         &mut self,
         bridges: &[BridgeRules],
-        forwards: &[PortForwardEntry],
+        ports: PortRules,
         mesh: &MeshRules,
     ) -> Result<(), NetlinkError> {
         let mut t = NftTransaction::new(INET);
@@ -94,11 +111,15 @@ impl Firewall {
         for bridge in bridges {
             self.put_bridge(&mut t, bridge);
         }
-        self.put_forwards(&mut t, forwards, true);
+        self.put_forwards(&mut t, &ports.forwards, true);
+        for open in ports.open.values() {
+            self.put_open_ports(&mut t, open, true);
+        }
         for forward in &mesh.forwards {
             self.put_mesh_port(&mut t, forward);
         }
         t.commit(&mut self.socket)?;
+        self.open_ports = ports.open;
         for bridge in &mesh.bridges {
             self.set_mesh_bridge(bridge, true)?;
         }
@@ -191,6 +212,9 @@ impl Firewall {
             set(PORTS6, SET_FLAG_MAP, (port, 8), Some((join(&[IPV6, PORT]), 20))),
             set(PORTS4_AT, SET_FLAG_MAP, (join(&[IPV4, PROTOCOL, PORT]), 12), Some((join(&[IPV4, PORT]), 8))),
             set(PORTS6_AT, SET_FLAG_MAP, (join(&[IPV6, PROTOCOL, PORT]), 24), Some((join(&[IPV6, PORT]), 20))),
+            set(GATEWAY_PORTS, SET_FLAG_MAP, (port, 8), Some((join(&[IPV4, PORT]), 8))),
+            set(OPEN_PORTS4, 0, (join(&[IPV4, PROTOCOL, PORT]), 12), None),
+            set(OPEN_PORTS6, 0, (join(&[IPV6, PROTOCOL, PORT]), 24), None),
         ];
         let all = sets.into_iter().chain(super::mesh::sets());
         for (number, set) in (1..).zip(all) {
@@ -225,6 +249,13 @@ impl Firewall {
         for chain in [PREROUTING_CHAIN, OUTPUT_CHAIN] {
             self.rule(t, chain, |r| r.destination_is_local().verdict(Verdict::Jump(PUBLISHED_CHAIN)));
         }
+        // Projects publish a port on the default network's gateway to reach it as `host-gateway`, which is that address
+        // in Docker. Here it is the gateway of the container's own network.
+        self.rule(t, PREROUTING_CHAIN, |r| {
+            r.load(MetaKey::InName, R0).in_set(R0, BRIDGES_SET).ipv4().destination_is_input_interface();
+            r.load(MetaKey::Protocol, R0).payload(PayloadBase::Transport, 2, 2, R0 + 1);
+            r.map(R0, GATEWAY_PORTS, R0).redirect(libc::NFPROTO_IPV4 as u8, R0, R0 + 1);
+        });
         self.put_exit(t);
         // Replies to ::1 would be dropped on their way back: IPv6 has no route_localnet. Untranslated, the connection
         // reaches the socket that holds the port, which forwards it to the container.
@@ -295,9 +326,18 @@ impl Firewall {
         if bridge.icc {
             self.rule(t, &enter, |r| r.load(MetaKey::InName, R0).is(R0, &name).verdict(Verdict::Accept));
         }
+        for access in &bridge.direct {
+            self.put_direct_access(t, &bridge.bridge, access);
+        }
         self.rule(t, &enter, |r| r.verdict(Verdict::Drop));
         if !bridge.masquerade.is_empty() {
             let post = names::postrouting_chain(&bridge.bridge);
+            for source in &bridge.sources {
+                self.rule(t, &post, |r| {
+                    r.load(MetaKey::OutName, R0).is_not(R0, &name).family(source.is_ipv6());
+                    r.set(R0, &octets(*source)).snat(source.is_ipv6(), R0);
+                });
+            }
             self.rule(t, &post, |r| r.load(MetaKey::OutName, R0).is_not(R0, &name).masquerade());
             // When a container reaches itself through a published port, its reply must come back through the host.
             self.rule(t, &post, |r| r.connection_status(CT_STATUS_DNAT).masquerade());
@@ -313,6 +353,9 @@ impl Firewall {
             let elements: Vec<_> = forwards.iter().filter(|f| f.map() == map).map(PortForwardEntry::element).collect();
             self.elements(t, map, &elements, add);
         }
+
+        let elements: Vec<_> = forwards.iter().filter_map(PortForwardEntry::gateway_element).collect();
+        self.elements(t, GATEWAY_PORTS, &elements, add);
     }
 
     pub(super) fn chain(&self, t: &mut NftTransaction, name: &str, hook: Option<objects::ChainHook<'_>>) {

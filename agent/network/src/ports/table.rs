@@ -25,9 +25,19 @@ pub(crate) struct PortTarget {
     /// Whether all connections are forwarded by a relay, because the host's firewall cannot redirect them to the
     /// container.
     pub(crate) carried: bool,
+    /// Whether clients connect to the container's own address of this family, and not to the host.
+    pub(crate) routed4: bool,
+    pub(crate) routed6: bool,
+    /// The host's address on the default network.
+    pub(crate) default_gateway: Option<IpAddr>,
 }
 
 impl PortTarget {
+    /// Returns whether a port for this address of the host is opened at the container's address instead.
+    fn is_routed(&self, host: IpAddr) -> bool {
+        host.is_unspecified() && if host.is_ipv6() && self.ipv6.is_some() { self.routed6 } else { self.routed4 }
+    }
+
     /// Returns the container's address to which the firewall redirects connections to a host address: one of the same
     /// family.
     pub(crate) fn for_host(&self, host: IpAddr) -> Option<IpAddr> {
@@ -160,7 +170,12 @@ impl PublishedPortTable {
         taken: &mut Vec<PublishedPort>,
     ) -> Result<(), Error> {
         let place = self.place.clone();
-        let addresses = host_addresses(container, request, target, self.relays, &place)?;
+        let mut addresses = host_addresses(container, request, target, self.relays, &place)?;
+        addresses.retain(|address| !target.is_routed(*address));
+        if addresses.is_empty() {
+            return Ok(());
+        }
+
         let wish = PortRequest { container, addresses, protocol: request.protocol, target };
         let mut publish = |host_port, container_port| {
             taken.extend(wish.addresses.iter().map(|host_ip| PublishedPort {

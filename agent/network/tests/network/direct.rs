@@ -56,9 +56,9 @@ fn macvlan_containers_join_the_host_lan_and_survive_daemon_restart() {
         b.serve_tcp("0.0.0.0:80");
         assert!(a.ask("192.0.2.65:80").is_ok(), "containers of one wire reach each other");
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "172.18.0.1");
-        let refused = AttachRequest { ports: vec![port("8081:80")], ..on("lan", "c") };
-        let text = networks.attach("c", refused).await.unwrap_err().to_string();
-        assert!(text.contains("not on a bridge network"), "{text}");
+        let ignored = AttachRequest { ports: vec![port("8081:80")], ..on("lan", "c") };
+        assert!(networks.attach("c", ignored).await.unwrap().ports.is_empty());
+        networks.release("c").await.unwrap();
         // The next daemon knows the containers' addresses.
         drop(networks);
         let networks = machine.networks().await;

@@ -202,7 +202,7 @@ fn invalid_requests_are_rejected_without_leftovers() {
             with(ConnectRequest { ipv6: Some("fd00::1".parse().unwrap()), ..connect("app", &["x"]) }),
             with(ConnectRequest { interface_name: Some("lo".into()), ..connect("app", &["x"]) }),
             with(ConnectRequest {
-                driver_opts: BTreeMap::from([("com.docker.network.endpoint.colour".into(), "red".into())]),
+                driver_opts: BTreeMap::from([("com.docker.network.endpoint.sysctls".into(), "red".into())]),
                 ..connect("app", &["x"])
             }),
             AttachRequest { networks: vec![connect("app", &[]), connect("app", &[])], ..AttachRequest::default() },

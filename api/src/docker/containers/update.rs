@@ -11,7 +11,7 @@ use crate::{
     body::JsonBody,
     dto::{container::ContainerUpdateResponse, host_config::HostConfig},
     error::ApiError,
-    translate::{restart_policy, update_limits},
+    translate::{ignored_limits, restart_policy, update_limits},
     version::ApiVersion,
 };
 
@@ -27,6 +27,7 @@ pub async fn update(
     };
     let current = state.engine.inspect(&id).await?.spec.resources;
     let options = UpdateOptions { resources: update_limits(&mut body, &current, version)?, restart };
-    let warnings = state.engine.update(&id, options).await?;
+    let mut warnings = state.engine.update(&id, options).await?;
+    warnings.extend(ignored_limits(&body));
     Ok(Json(ContainerUpdateResponse { warnings }))
 }

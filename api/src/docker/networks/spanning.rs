@@ -97,7 +97,8 @@ pub(super) fn show(network: &ClusterNetwork) -> dto::Network {
         config_only: false,
         containers: BTreeMap::new(),
         options,
-        labels: spec.labels.clone(),
+        labels: hoist_proto::config_hash::without_legacy(&spec.labels),
+        status: None,
     }
 }
 
@@ -157,7 +158,7 @@ pub(super) async fn create(
     let driver = if spec.driver.is_empty() { "bridge".to_owned() } else { spec.driver };
     let mut spec = NetworkSpec { ingress, driver, ..spec };
 
-    let mut warnings = Vec::new();
+    let mut warnings = hoist_network::ignored_network_settings(&spec);
     if spec.driver == OVERLAY_DRIVER && (spec.config_only || spec.config_from.is_some()) {
         warnings.push(
             "--config-from and --config-only are ignored for overlay networks; use --subnet and --opt".to_owned(),

@@ -79,7 +79,7 @@ pub struct HostConfig {
     pub device_cgroup_rules: Option<Vec<String>>,
     pub device_requests: Option<Vec<DeviceRequest>>,
     /// Exists up to API version 1.41.
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "super::is_zero")]
     pub kernel_memory: i64,
     /// Exists up to API version 1.51.
     #[serde(skip_serializing, rename = "KernelMemoryTCP")]

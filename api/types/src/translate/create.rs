@@ -112,10 +112,10 @@ fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) ->
         return Err(InvalidRequest::new(format!("invalid environment variable: {bad}")));
     }
     if body.on_build.is_some_and(|list| !list.is_empty()) {
-        return Err(InvalidRequest::new("OnBuild applies only to images and cannot be set on a container"));
+        warnings.push("OnBuild applies only to images and has no effect on a container".to_owned());
     }
     if body.args_escaped {
-        return Err(InvalidRequest::new("ArgsEscaped is supported on Windows only"));
+        warnings.push("ArgsEscaped is ignored: it applies only to Windows".to_owned());
     }
     if body.shell.is_some_and(|shell| !shell.is_empty()) {
         warnings.push("Shell applies only to images and has no effect on a container".to_owned());

@@ -11,11 +11,14 @@ pub fn apply(
     version: ApiVersion,
     warnings: &mut Vec<String>,
 ) -> Result<(), InvalidRequest> {
-    refuse_foreign(&host)?;
+    if !host.isolation.is_empty() && !host.isolation.eq_ignore_ascii_case("default") {
+        return Err(InvalidRequest::new("Isolation is supported on Windows only"));
+    }
+    warnings.extend(drop_ignored(&mut host));
     if host.annotations.contains_key("") {
         return Err(InvalidRequest::new("invalid Annotations: the empty string is not permitted as an annotation key"));
     }
-    spec.resources = resources::limits(&mut host, version)?;
+    spec.resources = resources::limits(&mut host)?;
     spec.security = security::security(&host)?;
     spec.namespaces = namespaces(&host, version)?;
     spec.restart = resources::restart_policy(&host.restart_policy)?;
@@ -71,22 +74,18 @@ pub fn apply(
     Ok(())
 }
 
-/// Refuses fields that exist only on other systems.
-fn refuse_foreign(host: &HostConfig) -> Result<(), InvalidRequest> {
-    let given = [
-        ("Isolation", !host.isolation.is_empty() && !host.isolation.eq_ignore_ascii_case("default")),
-        ("CpuCount", host.cpu_count != 0),
-        ("CpuPercent", host.cpu_percent != 0),
-        ("IOMaximumIOps", host.io_maximum_iops != 0),
-        ("IOMaximumBandwidth", host.io_maximum_bandwidth != 0),
-    ];
-    if let Some((name, _)) = given.iter().find(|(_, given)| *given) {
-        return Err(InvalidRequest::new(format!("{name} is supported on Windows only")));
-    }
+/// Returns a warning for each field that has no effect, as in Docker, and clears those that would be refused later.
+fn drop_ignored(host: &mut HostConfig) -> Vec<String> {
+    let mut warnings = resources::ignored_limits(host);
     if !host.cgroup.is_empty() {
-        return Err(InvalidRequest::new(format!("invalid Cgroup {:?}: not supported on this platform", host.cgroup)));
+        warnings.push("Cgroup is ignored: use CgroupParent to choose a container's cgroup".to_owned());
     }
-    Ok(())
+    // Podman's other modes promise isolation from the host's users, so they are refused.
+    if host.userns_mode.starts_with("keep-id") {
+        host.userns_mode.clear();
+        warnings.push("the user namespace mode keep-id is ignored: it applies only to Podman".to_owned());
+    }
+    warnings
 }
 
 fn namespaces(host: &HostConfig, version: ApiVersion) -> Result<Namespaces, InvalidRequest> {
@@ -164,6 +163,18 @@ mod tests {
         ] {
             assert!(applied(host).unwrap_err().message.starts_with("invalid "));
         }
+    }
+
+    #[test]
+    fn fields_that_docker_ignores_get_warnings() {
+        let host =
+            HostConfig { cpu_count: 2, kernel_memory: 1, userns_mode: "keep-id".into(), ..HostConfig::default() };
+        let mut warnings = Vec::new();
+        apply(&mut ContainerSpec::default(), host, ApiVersion::NEWEST, &mut warnings).unwrap();
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
+
+        assert!(applied(HostConfig { userns_mode: "auto".into(), ..HostConfig::default() }).is_err());
+        assert!(applied(HostConfig { isolation: "hyperv".into(), ..HostConfig::default() }).is_err());
     }
 
     #[test]

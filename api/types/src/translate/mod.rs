@@ -14,4 +14,4 @@ pub mod resources;
 pub mod security;
 pub mod verbatim;
 
-pub use resources::{restart_policy, update_limits};
+pub use resources::{ignored_limits, restart_policy, update_limits};

@@ -12,8 +12,8 @@ use crate::{
 const MIN_MEMORY_BYTES: i64 = 6 << 20;
 
 /// Translates the limits of a `HostConfig`, in which 0 means that a limit is not set.
-pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, InvalidRequest> {
-    check(host, version)?;
+pub fn limits(host: &mut HostConfig) -> Result<Resources, InvalidRequest> {
+    check(host)?;
     let positive = |value: i64| (value > 0).then(|| value.unsigned_abs());
     let throttle = |list: Option<Vec<dto::ThrottleDevice>>| {
         list.unwrap_or_default().into_iter().map(|device| (device.path, device.rate)).collect()
@@ -67,11 +67,11 @@ pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion
     if host.memory_swap == 0 {
         host.memory_swap = now.memory_swap.unwrap_or(0);
     }
-    check(host, version)?;
+    check(host)?;
     *host = given;
     // The combination was checked above. From here on only the new limits matter.
     let (memory, swap) = (std::mem::take(&mut host.memory), std::mem::take(&mut host.memory_swap));
-    let mut limits = limits(host, version)?;
+    let mut limits = limits(host)?;
     limits.memory = (memory > 0).then(|| memory.unsigned_abs());
     limits.memory_swap = (swap != 0).then_some(swap);
     // 0 and negative numbers remove the limit, as clients of that time had no field for it.
@@ -79,14 +79,25 @@ pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion
     Ok(limits)
 }
 
-fn check(host: &HostConfig, version: ApiVersion) -> Result<(), InvalidRequest> {
+/// Returns a warning for each limit that Linux does not have.
+pub fn ignored_limits(host: &HostConfig) -> Vec<String> {
+    let windows = "it applies only to Windows";
+    let kernel = "the memory limit includes the kernel's memory";
+    let fields = [
+        ("CpuCount", host.cpu_count != 0, windows),
+        ("CpuPercent", host.cpu_percent != 0, windows),
+        ("IOMaximumIOps", host.io_maximum_iops != 0, windows),
+        ("IOMaximumBandwidth", host.io_maximum_bandwidth != 0, windows),
+        ("KernelMemory", host.kernel_memory > 0, kernel),
+        ("KernelMemoryTCP", host.kernel_memory_tcp > 0, kernel),
+    ];
+
+    let given = fields.into_iter().filter(|(_, is_given, _)| *is_given);
+    given.map(|(name, _, why)| format!("{name} is ignored: {why}")).collect()
+}
+
+fn check(host: &HostConfig) -> Result<(), InvalidRequest> {
     let refuse = |message: String| Err(InvalidRequest::new(message));
-    if host.kernel_memory > 0 && version < ApiVersion(1, 42) {
-        return refuse("KernelMemory is not supported: Linux no longer has this limit".to_owned());
-    }
-    if host.kernel_memory_tcp > 0 && version < ApiVersion(1, 52) {
-        return refuse("KernelMemoryTCP is not supported".to_owned());
-    }
     if host.memory != 0 && host.memory < MIN_MEMORY_BYTES {
         return refuse("Minimum memory limit allowed is 6MB".to_owned());
     }
@@ -208,7 +219,7 @@ mod tests {
 
     #[test]
     fn zero_limit_means_unset() {
-        let limits = limits(&mut HostConfig::default(), ApiVersion::NEWEST).unwrap();
+        let limits = limits(&mut HostConfig::default()).unwrap();
         assert_eq!(limits, Resources::default());
     }
 
@@ -217,13 +228,12 @@ mod tests {
         let host = |change: fn(&mut HostConfig)| {
             let mut host = HostConfig::default();
             change(&mut host);
-            limits(&mut host, ApiVersion(1, 40)).unwrap_err().message
+            limits(&mut host).unwrap_err().message
         };
         assert_eq!(host(|h| h.memory = 1024), "Minimum memory limit allowed is 6MB");
         assert!(host(|h| (h.memory, h.memory_swap) = (64 << 20, 32 << 20)).contains("memoryswap"));
         assert!(host(|h| h.memory_swap = 64 << 20).contains("always set the Memory"));
         assert!(host(|h| (h.nano_cpus, h.cpu_quota) = (1, 1000)).starts_with("Conflicting"));
-        assert!(host(|h| h.kernel_memory = 1 << 30).starts_with("KernelMemory is not supported"));
         assert!(host(|h| h.blkio_weight = 5).contains("10 to 1000"));
     }
 

@@ -45,8 +45,10 @@ pub fn apply(flags: &ResourceFlags, host: &mut HostConfig) -> Result<(), SpecErr
     }
     host.device_requests = (!requests.is_empty()).then_some(requests);
     host.device_cgroup_rules = (!flags.device_cgroup_rule.is_empty()).then(|| flags.device_cgroup_rule.clone());
-    if flags.kernel_memory.is_some() {
-        return Err(SpecError::unsupported("kernel-memory", "--memory includes the kernel's memory"));
+    if let Some(text) = &flags.kernel_memory {
+        // The daemon answers with a warning.
+        let bytes = unit::parse_bytes(text).map_err(|_| SpecError::value("kernel-memory", text, "expected a size"))?;
+        host.kernel_memory = i64::try_from(bytes).unwrap_or(i64::MAX);
     }
     if let Some(value) = flags.memory_swappiness.filter(|value| *value != -1) {
         if !(0..=100).contains(&value) {

@@ -201,10 +201,14 @@ pub(super) fn mount(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> R
         if has_unresolved_variables(text, context) {
             return Ok(());
         }
-        node.value = short::mount(text)?.into_value(node);
-    } else if node.get("type").and_then(Node::as_str) == Some("bind") {
-        let empty = mapping(node, []);
-        set_default(node, "bind", empty);
+        let mount = short::mount(text)?;
+        // The author of `roz` or `readonly` expects something else.
+        let access = if mount.read_only { "read-only" } else { "writable" };
+        for option in &mount.unknown {
+            let message = format!("unknown mount option {option:?} is ignored: {} is {access}", mount.target);
+            context.report.warn(Some(node.mark), message);
+        }
+        node.value = mount.into_value(node);
     }
     Ok(())
 }
