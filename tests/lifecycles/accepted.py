@@ -3,8 +3,9 @@
 import re
 from collections.abc import Callable
 
-from differences import Difference
-from model import Step
+from differences import Difference, Outcome
+from model import Service, Step
+from order import selected_project
 
 
 def only_docker_refused(found: Difference, message: str) -> bool:
@@ -29,6 +30,30 @@ def started_removed_container(found: Difference) -> bool:
     return removed and bool(created) and (found.subject in created or found.aspect == "anonymous volumes")
 
 
+def restarted_without_dependency(found: Difference) -> bool:
+    return found.step.verb == "restart" and only_docker_refused(found, "is missing dependency")
+
+
+def restarted_unselected_dependent(found: Difference) -> bool:
+    if (
+        not found.step.targets
+        or found.subject in found.step.targets
+        or found.subject not in selected_project(found.step)
+    ):
+        return False
+
+    followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
+    replaced = any("new" in found.outcome.hoist.values(name, "container") for name in followed)
+    was_running = set(found.outcome.before.values(found.subject, "state")) == {"running"}
+    return replaced and was_running and (set(found.docker), set(found.hoist)) == ({"kept"}, {"started again"})
+
+
+def refused_port_of_orphan(found: Difference) -> bool:
+    docker, hoist = found.outcome.docker, found.outcome.hoist
+    refused = "is already published by service" in hoist.output and not hoist.events
+    return refused and "port is already allocated" in docker.output
+
+
 def met_paused_container(found: Difference) -> bool:
     return found.aspect != "order" and only_docker_refused(found, "cannot start a paused container")
 
@@ -47,6 +72,13 @@ def updated_as_configured(found: Difference) -> bool:
     overlapped = found.hoist == [f"started while the old {found.subject} ran"]
     only_writer = found.service.named_volume and len(found.outcome.before.values(found.subject, "state")) == 1
     return overlapped and "deploy.update_config" in found.service.keys and not only_writer
+
+
+def awaited_possible_rollback(found: Difference) -> bool:
+    if not found.step.program.startswith("interrupt") or (found.aspect, found.hoist) != ("exit", ["failure"]):
+        return False
+    gated = found.step.project.get(found.step.program.split()[-1], Service())
+    return gated.keys.get("deploy.update_config") == {"failure_action": "rollback"}
 
 
 def reused_replica_number(found: Difference) -> bool:
@@ -79,6 +111,40 @@ def refused_second_writer(found: Difference) -> bool:
     return bool({"running", "paused"} & set(found.outcome.before.values(orphan[1], "state")))
 
 
+def applied_changed_file(found: Difference) -> bool:
+    return follows_from_recreation(found, has_outdated_file)
+
+
+def follows_from_recreation(found: Difference, has_cause: Callable[[Outcome, str], bool]) -> bool:
+    """Whether only Hoist has recreated the service, or one that it restarts with, and for the given cause."""
+
+    def recreated(name: str) -> bool:
+        new = [engine.values(name, "container").count("new") for engine in (found.outcome.docker, found.outcome.hoist)]
+        return new[0] < new[1] and "--no-recreate" not in found.step.flags and has_cause(found.outcome, name)
+
+    followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
+    if not any(map(recreated, [found.subject, *followed])):
+        return False
+
+    # After `create` or a failure, the new container does not run yet.
+    states = [engine.values(found.subject, "state") for engine in (found.outcome.docker, found.outcome.hoist)]
+    starts = found.step.verb != "create" and "--no-start" not in found.step.flags
+    succeeded = found.outcome.docker.values("project", "exit") == ["success"]
+    return found.aspect == "container" or (states[0] != states[1] and not (starts and succeeded))
+
+
+def has_outdated_file(outcome: Outcome, name: str) -> bool:
+    keys = outcome.step.project.get(name, Service()).keys
+    if not {"secrets", "configs"} & set(keys):
+        return False
+
+    outdated = False
+    for step, observation in zip(outcome.history, outcome.earlier):
+        renewed = step.is_compose and set(observation.values(name, "container")) == {"new"}
+        outdated = step.program == "write_files" or (outdated and not renewed)
+    return outdated
+
+
 def removed_inherited_volume(found: Difference) -> bool:
     if found.aspect != "anonymous volumes" or "-v" not in found.step.flags:
         return False
@@ -86,6 +152,9 @@ def removed_inherited_volume(found: Difference) -> bool:
 
 
 def kept_network_of_stopped_containers(found: Difference) -> bool:
+    if only_docker_refused(found, "network [0-9a-f]+ not found"):
+        return found.aspect != "order"
+
     remaining = set(found.outcome.docker.facts) - {"project"}
     return found.step.verb == "down" and found.aspect == "networks" and not found.docker and bool(remaining)
 
@@ -93,17 +162,18 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up --wait` accepts a service that exits with 0, so a project with a migration can be awaited": waited_for_job,
     "`start` creates a removed container again, so the project is complete": started_removed_container,
+    "`restart` restarts the containers that exist, also if a dependency has none": restarted_without_dependency,
+    "`up SERVICE` restarts running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
+    "`up` fails before it changes anything if an orphan has the port": refused_port_of_orphan,
     "a paused container does not make a command fail halfway": met_paused_container,
     "`--scale` may name a service that is not selected, so one script serves all profiles": scaled_unselected_service,
     "a dependency with `replicas: 0` is never awaited, so it can be switched off": awaited_service_without_replicas,
     "`update_config` applies, so a service is updated without downtime": updated_as_configured,
+    "`up -d` waits for an update that may roll back, so its exit code gives the result": awaited_possible_rollback,
     "replicas are numbered from 1 without gaps, so their names stay predictable": reused_replica_number,
     "a replica that was scaled away returns with its anonymous volume, so its data is kept": returned_replica_volume,
     "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,
+    "`up` recreates a container whose secret or config has changed, so the change applies": applied_changed_file,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
     "`down` keeps the network of remaining containers, so they can start again": kept_network_of_stopped_containers,
 }
-
-
-def reason_for(difference: Difference) -> str | None:
-    return next((reason for reason, applies in ACCEPTED.items() if applies(difference)), None)

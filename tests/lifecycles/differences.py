@@ -36,13 +36,18 @@ class Outcome:
     """The result of the last step of `history` on both engines."""
 
     history: LifeCycle
-    before: Observation
+    # Hoist's results of the earlier steps.
+    earlier: list[Observation]
     docker: Observation
     hoist: Observation
 
     @property
     def step(self) -> Step:
         return self.history[-1]
+
+    @property
+    def before(self) -> Observation:
+        return self.earlier[-1] if self.earlier else Observation({}, [], "")
 
 
 @dataclass(frozen=True)

@@ -4,10 +4,11 @@ from collections import Counter
 from contextlib import closing
 from dataclasses import dataclass, field
 
-from accepted import reason_for
+from accepted import ACCEPTED
 from daemons import Daemon
 from differences import ISOLATED_ASPECTS, TRANSIENT_ASPECTS, Difference, Outcome, differences
 from execute import Reference, Trace, execute
+from known_issues import KNOWN_ISSUES
 from model import LifeCycle
 from observe import Observation
 
@@ -17,11 +18,16 @@ DOCKER_ATTEMPTS = 3
 @dataclass
 class Verdict:
     compared_steps: int = 0
-    accepted: Counter[str] = field(default_factory=Counter)
+    # The number of steps to which each accepted difference or known issue applied.
+    reasons: Counter[str] = field(default_factory=Counter)
     # The differences of the first step that has any without a reason.
     unexplained: list[Difference] = field(default_factory=list)
     # Whether Hoist differed from one of Docker's runs, but not from another.
     docker_varied: bool = False
+
+    @property
+    def met_known_issue(self) -> bool:
+        return any(reason in KNOWN_ISSUES for reason in self.reasons)
 
 
 @dataclass(frozen=True)
@@ -53,23 +59,35 @@ class Engines:
 
 def judge(cycle: LifeCycle, docker: Trace, hoist: Trace) -> Verdict:
     verdict = Verdict()
-    before = Observation({}, [], "")
     lasting: set[tuple[str, str]] = set()
+    marked_by_hoist = False
 
     for index, observation in enumerate(hoist):
-        found = list(differences(Outcome(cycle[: index + 1], before, docker[index], observation)))
+        found = list(differences(Outcome(cycle[: index + 1], hoist[:index], docker[index], observation)))
+
+        # A container that only Hoist has run has marked its volume, which Docker's container finds empty later.
+        if marked_by_hoist:
+            found = [each for each in found if each.aspect != "named data" or "empty" not in each.docker]
+        marked_by_hoist |= empty_volumes(observation) > empty_volumes(docker[index])
 
         # After an accepted difference, steps are only compared once the engines are in the same state again.
         if all(aspect in ISOLATED_ASPECTS for _, aspect in lasting):
             new = [difference for difference in found if (difference.subject, difference.aspect) not in lasting]
             reasons = [reason_for(difference) for difference in new]
             verdict.compared_steps += 1
-            verdict.accepted.update({reason for reason in reasons if reason})
+            verdict.reasons.update({reason for reason in reasons if reason})
             verdict.unexplained = [difference for difference, reason in zip(new, reasons) if not reason]
             if verdict.unexplained:
                 break
 
         lasting = {(each.subject, each.aspect) for each in found if each.aspect not in TRANSIENT_ASPECTS}
-        before = observation
 
     return verdict
+
+
+def empty_volumes(observation: Observation) -> int:
+    return sum("empty" in observation.values(subject, "named data") for subject in observation.facts)
+
+
+def reason_for(difference: Difference) -> str | None:
+    return next((reason for reason, applies in (ACCEPTED | KNOWN_ISSUES).items() if applies(difference)), None)
