@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use super::{
     Member, MemberError, Supervisor, address,
     file::NodeFile,
-    renew, repair,
+    kept_projects, renew, repair,
     running::{dir, remove_cluster_data},
 };
 
@@ -222,12 +222,12 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: SwarmJoinOptions) ->
     Ok(())
 }
 
-/// Refuses to join another cluster while this machine runs projects, as they would not move there.
+/// Refuses to join another cluster while this machine runs projects, as they would not move there. Those that a
+/// `leave` has kept do not count: leaving is also the first step of joining again, and of restoring a snapshot.
 pub(super) fn refuse_own_projects(member: &Member) -> Result<(), MemberError> {
-    let projects: Vec<String> = member
-        .control()
-        .map(|control| control.projects().into_iter().map(|project| project.name).collect())
-        .unwrap_or_default();
+    let Some(control) = member.control() else { return Ok(()) };
+    let mut projects: Vec<String> = control.projects().into_iter().map(|project| project.name).collect();
+    projects.retain(|project| !kept_projects::is_unchanged(&dir(member), &control, project));
     if projects.is_empty() {
         return Ok(());
     }
@@ -340,6 +340,16 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
         }
     }
     supervisor.stop_node().await;
+
+    if let Some(control) = now.control.as_ref().filter(|_| last && place.remotes.expelled().is_none()) {
+        let saved = kept_projects::save(&dir(&member), control).await;
+        if !matches!(saved, Ok(false)) {
+            // After an error, it starts as the cluster's manager again.
+            supervisor.restart_node().await;
+            return saved.map(drop);
+        }
+    }
+
     remove_cluster_data(&member).await?;
     hoist_agent::set_node_id(&member.inner.parts.data_root, &NodeId::random())?;
     if place.remotes.is_duplicate() {

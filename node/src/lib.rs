@@ -12,6 +12,7 @@ mod error;
 mod file;
 mod generation;
 mod images;
+mod kept_projects;
 mod lock;
 mod moved;
 mod node_api;
@@ -38,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use change::{SwarmInitOptions, SwarmJoinOptions};
 pub use error::MemberError;
+pub use hoist_agent::status_of_container;
 pub use images::ImageLookupResponse;
 pub use node_api::{NodeApi, NodeApiAccess};
 pub use restore::SnapshotRestoreOptions;

@@ -14,7 +14,7 @@ use tonic::{service::Routes, transport::Server};
 
 use super::{
     JoinedCluster, Member, MemberError, MemberSnapshot, MembershipCommand, disk_age, file::NodeFile, generation,
-    images::PeerImageSockets, moved, remotes::Remotes, renew, repair, serve, tunnel,
+    images::PeerImageSockets, kept_projects, moved, remotes::Remotes, renew, repair, serve, tunnel,
 };
 
 /// A node's running manager, agent and port.
@@ -75,6 +75,13 @@ fn load_credentials(member: &Member) -> Result<NodeCredentials, MemberError> {
 /// Removes all data about the cluster.
 #[hoist_toolbox::boxed]
 pub async fn remove_cluster_data(member: &Member) -> Result<(), MemberError> {
+    remove(&dir(member), &kept_projects::PENDING_FILES)?;
+    remove(&dir(member), &[kept_projects::LIST_FILE])?;
+    remove_membership(member).await
+}
+
+/// Removes the node's certificate and log.
+async fn remove_membership(member: &Member) -> Result<(), MemberError> {
     let dir = dir(member);
     // Without the first of these files the node is not part of a cluster, even if others remain.
     remove(&dir, &["node.json", "node.key", "node.crt", "ca.crt", disk_age::DISK_AGE_FILE])?;
@@ -118,15 +125,21 @@ impl RunningNode {
         wishes: mpsc::Sender<MembershipCommand>,
         with: ManagerStartMode,
     ) -> Result<(Self, MemberSnapshot), MemberError> {
+        if let Some(tables) = kept_projects::pending(&dir(member))? {
+            tracing::info!("leaving the cluster with the Compose projects of this machine");
+            remove_membership(member).await?;
+            return Self::start_standalone(member, Some(tables)).await;
+        }
+
         match NodeFile::load(&dir(member))? {
             Some(file)
                 if file.restoring && !matches!(with, ManagerStartMode::Restored(_)) && !repair::has_own_log(member) =>
             {
                 tracing::warn!("the daemon was stopped while restoring a swarm: restore it again");
                 remove_cluster_data(member).await?;
-                Self::start_standalone(member).await
+                Self::start_standalone(member, None).await
             }
-            None => Self::start_standalone(member).await,
+            None => Self::start_standalone(member, None).await,
             Some(file) => Self::start_clustered(member, file, wishes, with).await,
         }
     }
@@ -179,12 +192,21 @@ impl RunningNode {
         Self { manager: None, agent, tasks: TaskTracker::new(), cancel: CancellationToken::new() }
     }
 
-    /// Starts a single-node cluster, in which manager and agent communicate within this process.
-    async fn start_standalone(member: &Member) -> Result<(Self, MemberSnapshot), MemberError> {
+    /// Starts a single-node cluster, in which manager and agent communicate within this process. `kept` are the tables
+    /// with which its log begins, if the machine has just left a cluster.
+    async fn start_standalone(member: &Member, kept: Option<Vec<u8>>) -> Result<(Self, MemberSnapshot), MemberError> {
         let node = hoist_agent::node_id(&member.inner.parts.data_root)?;
         // Containers can share GPUs, as in Docker, since no other users rely on exclusive access.
         member.inner.parts.engine.devices().share_gpus(true);
-        let manager = Manager::start(Self::manager_config(member, &node, None, None, None)).await?;
+
+        let is_leaving = kept.is_some();
+        let manager = Manager::start(Self::manager_config(member, &node, None, None, kept)).await?;
+        if is_leaving {
+            // The agent and clients come after this, so a crash before it loses no change.
+            kept_projects::write_list(&dir(member), manager.control())?;
+            remove(&dir(member), &kept_projects::PENDING_FILES)?;
+        }
+
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         let (channel, connections) = hoist_link::pipe();
         let routes = Routes::new(manager.dispatcher().server());

@@ -3,6 +3,7 @@
 use hoist_args::swarm::JoinArgs;
 use hoist_cli_base::{CommandResult, Context, Exit};
 use hoist_docker::dto::swarm::SwarmJoinRequest;
+use hoist_proto::spec::ProjectSummary;
 
 /// Joins a cluster.
 #[hoist_toolbox::boxed(local)]
@@ -15,7 +16,19 @@ pub async fn run(cx: &Context, args: JoinArgs) -> CommandResult {
         remote_addrs: Some(vec![args.manager]),
         join_token: args.token,
     };
+
+    // A node that is in a cluster is refused below, and must not wait for a leader here.
+    let mut projects: Vec<ProjectSummary> = Vec::new();
+    if cx.client.info().await?.swarm.local_node_state == "inactive" {
+        projects = cx.client.get("/hoist/v1/projects").read().await.unwrap_or_default();
+    }
     cx.client.post("/swarm/join").json(&body)?.done().await?;
+
+    for ProjectSummary { name, .. } in projects {
+        cx.printer.warn(format!(
+            "the containers of project {name}, from this machine's former cluster, are removed; its volumes stay"
+        ));
+    }
     let role = if cx.client.info().await?.swarm.control_available { "manager" } else { "worker" };
     cx.printer.line(format!("This node joined a swarm as a {role}."))?;
     Ok(Exit::OK)
