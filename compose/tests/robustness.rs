@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use hoist_compose::model::Project;
+use hoist_compose::model::{DockerHash, Project};
 use hoist_compose::{ConfigFile, FileAccess, LoadOptions, ServiceErrorPolicy, dotenv, load_str, load_with};
 use proptest::prelude::*;
 
@@ -148,6 +148,27 @@ fn long_chains_of_dependencies_load() {
     }
     let order = load(&text).unwrap().dependency_order().unwrap();
     assert_eq!(order.layers.len(), 5000);
+}
+
+/// The expected values are from Docker Compose 5.5.1.
+#[test]
+fn docker_hashes_match_those_of_docker_compose() {
+    let project = load(include_str!("docker-hashes.yaml")).unwrap();
+    for (service, expected) in [
+        ("connected", "32de6c1a5f1557aa"),
+        ("hooks", "cfa1b38af55c22eb"),
+        ("limits", "a6d7501e56f4aa93"),
+        ("mounts", "1dbebd0e94907631"),
+        ("plain", "d5457d0b2799957b"),
+        ("text", "594dd90be7920a73"),
+        ("uncounted", "d5457d0b2799957b"),
+        ("zeros", "2d06ede4c478548b"),
+    ] {
+        assert_eq!(&project.docker_hash(&project.services[service])[..16], expected, "{service}");
+    }
+
+    assert_eq!(&project.volumes["data"].docker_hash()[..16], "96e7528be1656fba");
+    assert_eq!(&project.networks["back"].docker_hash()[..16], "5fa2ea162b2e66a9");
 }
 
 #[test]

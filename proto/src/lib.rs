@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod clock;
+pub mod config_hash;
 pub mod cron;
 pub mod id;
 pub mod label;

@@ -8,8 +8,8 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::{EventActor, NewVolume};
-use hoist_proto::label;
 use hoist_proto::spec::{ClaimHolders, DeletionCause, VolumeSpec};
+use hoist_proto::{config_hash, label};
 use hoist_volume::{PruneOptions, Volume, VolumeStore};
 
 use crate::{
@@ -50,7 +50,7 @@ pub fn show(volume: &Volume) -> dto::Volume {
     dto::Volume {
         created_at: time::format_rfc3339(Some(volume.created)),
         driver: volume.driver.clone(),
-        labels: (!volume.labels.is_empty()).then(|| volume.labels.clone()),
+        labels: (!volume.labels.is_empty()).then(|| shown_labels(&volume.labels)),
         mountpoint: volume.mountpoint.to_string_lossy().into_owned(),
         name: volume.name.clone(),
         options: (!volume.options.is_empty()).then(|| volume.options.clone()),
@@ -58,6 +58,19 @@ pub fn show(volume: &Volume) -> dto::Volume {
         usage_data: None,
         node: None,
     }
+}
+
+/// Leaves out a digest for which Docker Compose would delete the volume. Its loader rewrites labels whose names begin with
+/// `x-` and the notation of fractions and large numbers, so Hoist's digest may differ for those.
+fn shown_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let has_notations = |value: &str| value.parse::<f64>().is_ok() && value.parse::<i16>().is_err();
+    let may_differ = labels.iter().any(|(name, value)| name.starts_with("x-") || has_notations(value));
+
+    let mut shown = config_hash::without_legacy(labels);
+    if may_differ && !config_hash::is_foreign(labels) {
+        shown.remove(label::CONFIG_HASH);
+    }
+    shown
 }
 
 pub async fn create(

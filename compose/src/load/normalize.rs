@@ -1,6 +1,6 @@
 //! Fills in the defaults that the specification defines for missing keys.
 
-use crate::model::{Dependency, DependencyCondition, ExtensionFields, Project, Service};
+use crate::model::{BindOptions, Dependency, DependencyCondition, ExtensionFields, MountKind, Project, Service};
 
 pub(super) fn normalize(project: &mut Project) {
     let name = project.name.clone();
@@ -19,6 +19,9 @@ pub(super) fn normalize(project: &mut Project) {
         let build_secrets = service.build.iter_mut().flat_map(|build| &mut build.secrets);
         for secret in service.secrets.iter_mut().chain(build_secrets).filter(|secret| secret.target.is_none()) {
             secret.target = Some(secret.secret_path());
+        }
+        for mount in service.volumes.iter_mut().filter(|mount| mount.kind == MountKind::Bind) {
+            mount.bind.get_or_insert_with(|| BindOptions { is_implied: true, ..BindOptions::default() });
         }
         depend_implicitly(service);
         service.depends_on.sort_keys();

@@ -118,6 +118,9 @@ pub struct BindOptions {
     /// Mounts below the source: `enabled`, `disabled`, `writable`, `readonly`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recursive: Option<String>,
+    /// Whether the mount has the long syntax without `bind`, which changes Docker's digest of the service.
+    #[serde(skip)]
+    pub is_implied: bool,
     #[serde(flatten)]
     pub extensions: ExtensionFields,
 }
@@ -137,6 +140,7 @@ impl Default for BindOptions {
             propagation: None,
             create_host_path: true,
             recursive: None,
+            is_implied: false,
             extensions: ExtensionFields::default(),
         }
     }

@@ -1,7 +1,10 @@
 //! Projects whose file, containers, networks or volumes change between two commands.
 
 use super::as_docker::{project, write_project};
-use crate::{docker_habits::run, support::wait_until};
+use crate::{
+    docker_habits::run,
+    support::{HOIST, wait_until},
+};
 
 #[test]
 fn up_waits_for_the_new_run_of_a_dependency() {
@@ -285,4 +288,111 @@ fn up_reports_a_failed_migration_of_a_service_that_keeps_running() {
     run(&host, "up -d");
     assert!(host.hoist(&["up", "-d"]).fails(1).contains("did not complete successfully"));
     run(&host, "exec p-app-1 true");
+}
+
+#[test]
+fn up_with_yes_recreates_a_volume_whose_options_changed() {
+    let file = |volume: &str| format!("services: {{a: {{IDLE, volumes: [data:/d]}}}}\nvolumes: {{data: {volume}}}");
+    let host = project(&file(""));
+    run(&host, "up -d");
+    run(&host, "exec p-a-1 touch /d/plain");
+    write_project(&host, &file("{labels: {only: labels}}"));
+    run(&host, "up -d -y");
+
+    for (before, directory) in [("plain", "one"), ("one", "two")] {
+        host.write(&format!("{directory}/{directory}"), "");
+        let device = host.path().join(directory);
+        write_project(&host, &file(&format!("{{driver_opts: {{type: none, o: bind, device: {device:?}}}}}")));
+
+        assert!(host.hoist(&["up", "-d"]).stderr.contains("up -y"));
+        assert_eq!(run(&host, "exec p-a-1 ls /d"), before);
+        run(&host, "up -d -y");
+        assert_eq!(run(&host, "exec p-a-1 ls /d"), directory);
+    }
+
+    assert!(host.path().join("one/one").exists());
+    run(&host, "volume undelete p_data --as before");
+    assert_eq!(run(&host, "run --rm -v before:/d busybox ls /d"), "plain");
+}
+
+#[test]
+fn named_volume_that_becomes_anonymous_stays_mounted_until_renewed() {
+    let host = project("");
+    for renewal in ["up -d -V", "down -v"] {
+        write_project(&host, "services: {a: {IDLE, volumes: [data:/d]}}\nvolumes: {data: }");
+        run(&host, "up -d");
+        run(&host, "exec p-a-1 touch /d/rows");
+
+        write_project(&host, "services: {a: {IDLE, volumes: [/d]}}");
+        run(&host, "up -d");
+        run(&host, "up -d --force-recreate");
+        assert_eq!(run(&host, "exec p-a-1 ls /d"), "rows");
+
+        run(&host, renewal);
+        run(&host, "up -d");
+        assert_eq!(run(&host, "exec p-a-1 ls /d"), "");
+        assert_eq!(run(&host, "run --rm -v p_data:/d busybox ls /d"), "rows");
+    }
+}
+
+#[test]
+fn network_of_another_tool_is_used_and_removed() {
+    let host = project("services: {a: {IDLE}}");
+    let network = run(&host, "network create --label com.docker.compose.project=p p_default");
+    run(&host, "up -d");
+    let container = run(&host, "ps -q");
+
+    write_project(&host, "services: {a: {IDLE}}\nnetworks: {default: {x-note: 1}}");
+    run(&host, "up -d");
+    assert_eq!(run(&host, "ps -q"), container);
+    assert_eq!(run(&host, "network inspect -f {{.Id}} p_default"), network);
+
+    run(&host, "down");
+    host.hoist(&["network", "inspect", "p_default"]).fails(1);
+}
+
+#[test]
+fn volume_of_an_earlier_release_shows_no_digest() {
+    let host = project("");
+    let labels = "--label com.docker.compose.version=0.7.2 --label com.docker.compose.config-hash=old";
+    run(&host, &format!("volume create {labels} data"));
+    assert!(!run(&host, "volume inspect data").contains("config-hash"));
+}
+
+#[test]
+fn docker_compose_gets_no_manifest_to_compare_with_the_image_label() {
+    let host = project("");
+    let socket = host.socket().display().to_string();
+    let url = "http://localhost/images/busybox/json?manifests=1";
+
+    for (agent, is_shown) in [("compose/v5.5.1", false), ("Docker-Client/29", true)] {
+        let image = host.other("curl", &["-sf", "--unix-socket", &socket, "-A", agent, url]).ok();
+        assert_eq!(image.contains("\"Manifests\":["), is_shown, "{agent}");
+    }
+}
+
+#[test]
+fn projects_stay_when_the_last_manager_leaves() {
+    let host = project("services: {a: {IDLE, ports: [80], volumes: [/d]}}");
+    run(&host, "up -d");
+    let on_bridge = run(&host, "ps -q");
+    run(&host, "swarm init --advertise-addr 127.0.0.1");
+    run(&host, "compose -p later up -d");
+    run(&host, "exec later-a-1 touch /d/rows");
+    let on_overlay = run(&host, "ps -q -f name=later");
+    run(&host, "service create --detach=false --name web --stop-grace-period 0s busybox sleep 1000");
+    let key = run(&host, "swarm snapshot save --quiet snapshot");
+
+    run(&host, "swarm leave --force");
+    assert!(wait_until(|| {
+        let running = run(&host, "ps");
+        running.contains("later-a-1") && !running.contains(&on_overlay) && !running.contains("web.")
+    }));
+    assert_eq!(run(&host, "exec later-a-1 ls /d"), "rows");
+    run(&host, "compose -p later down");
+    run(&host, "up -d");
+    assert_eq!(run(&host, "ps -aq -f name=-a-1"), on_bridge);
+
+    let restore = format!("echo {key} | {HOIST} swarm snapshot restore --advertise-addr 127.0.0.1 snapshot");
+    host.other("sh", &["-c", &restore]).ok();
 }

@@ -5,7 +5,9 @@ use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, header},
 };
+use hoist_engine::ContainerListOptions;
 use hoist_image::{ContainerConfig, Image, Platform};
+use hoist_proto::label;
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
@@ -63,10 +65,27 @@ pub fn effective_api_version(version: ApiVersion, headers: &HeaderMap) -> ApiVer
     if agent.starts_with("docker-compose/1.") { version.min(ApiVersion(1, 44)) } else { version }
 }
 
+/// Returns whether these manifests would make the client recreate containers. If Docker Compose 5.5 gets a manifest, it
+/// expects its digest in the label in which Hoist and earlier versions put the image's id.
+async fn misleads_compose(
+    state: &ApiState,
+    headers: &HeaderMap,
+    manifests: &[dto::ImageManifestSummary],
+) -> Result<bool, ApiError> {
+    let is_compose = headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"compose/"));
+    // It needs them to choose among several platforms.
+    let (true, [only]) = (is_compose, manifests) else { return Ok(false) };
+
+    // Containers that already have the digest must stay too.
+    let labels = vec![format!("{}={}", label::IMAGE, only.id)];
+    Ok(state.engine.list(ContainerListOptions { all: true, labels }).await?.is_empty())
+}
+
 pub async fn inspect(
     state: ApiState,
     name: &str,
     version: ApiVersion,
+    headers: &HeaderMap,
     params: QueryParams,
 ) -> Result<Json<dto::ImageInspectResponse>, ApiError> {
     let manifests = version >= ApiVersion(1, 48) && params.flag("manifests");
@@ -76,7 +95,9 @@ pub async fn inspect(
     let image = find(&state, name, &params).await?;
     let shown = if manifests {
         let variants = state.engine.images().variants_of(&image.id).await?;
-        Some(super::list::manifests(&variants, &super::used_by(&state).await?))
+        let all = super::list::manifests(&variants, &super::used_by(&state).await?);
+        let is_hidden = misleads_compose(&state, headers, &all).await?;
+        (!is_hidden).then_some(all)
     } else {
         None
     };

@@ -36,7 +36,7 @@ pub async fn named(
     let (name, verb) = path.rsplit_once('/').ok_or_else(page_not_found)?;
     match (method.as_str(), verb) {
         ("GET" | "HEAD", "json") => {
-            inspect::inspect(state, name, inspect::effective_api_version(version, &headers), params)
+            inspect::inspect(state, name, inspect::effective_api_version(version, &headers), &headers, params)
                 .await
                 .map(IntoResponse::into_response)
         }

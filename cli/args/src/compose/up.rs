@@ -104,7 +104,7 @@ pub struct ContainerCreationArgs {
     /// Number of containers of a service.
     #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     pub scale: Vec<(String, u32)>,
-    /// Assume yes as the answer to all questions.
+    /// Assume yes as the answer to all questions, and recreate volumes whose driver or driver_opts have changed.
     #[arg(short, long)]
     pub yes: bool,
 }
