@@ -403,6 +403,11 @@ impl UsedResources {
         let mut held = Self::default();
         for task in tables.tasks().iter() {
             held.networks.extend(task.spec.networks.iter().filter(|id| other_networks.remove(id)).cloned());
+            if task.adopted.is_some() {
+                // Its networks may have been recorded after the task.
+                let named = task.spec.container.networks.iter().filter_map(|one| tables.networks().named(&one.network));
+                held.networks.extend(named.filter(|network| network.removing).map(|network| network.id.clone()));
+            }
             held.volumes.extend(task.spec.volumes.iter().filter(|id| other_volumes.remove(id)).cloned());
             if other_networks.is_empty() && other_volumes.is_empty() {
                 break;

@@ -339,8 +339,12 @@ fn named_volume_that_becomes_anonymous_stays_mounted_until_renewed() {
 fn network_of_another_tool_is_used_and_removed() {
     let host = project("services: {a: {IDLE}}");
     let network = run(&host, "network create --label com.docker.compose.project=p p_default");
-    run(&host, "up -d");
+    let hash = run(&host, "compose config --hash a").replace("a ", "config-hash=");
+    let labels = ["project=p", "service=a", "container-number=1", "oneoff=False", &hash];
+    let labels = labels.map(|label| format!("-l com.docker.compose.{label}")).join(" ");
+    run(&host, &format!("run -d --name p-a-1 --network p_default --stop-timeout 1 {labels} busybox sleep 1000"));
     let container = run(&host, "ps -q");
+    run(&host, "up -d");
 
     write_project(&host, "services: {a: {IDLE}}\nnetworks: {default: {x-note: 1}}");
     run(&host, "up -d");
