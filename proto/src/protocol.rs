@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 14"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 15"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

@@ -286,7 +286,7 @@ fn dependencies(project: &Project, service: &Service) -> Vec<ServiceDependency> 
 }
 
 /// Formats dependencies for other tools: `db:service_healthy:false,…`.
-fn depends_on_label(service: &Service) -> String {
+pub fn depends_on_label(service: &Service) -> String {
     use hoist_compose::model::DependencyCondition as Compose;
     let one = |(name, dependency): (&String, &hoist_compose::model::Dependency)| {
         let condition = match dependency.condition {

@@ -88,6 +88,8 @@ pub(crate) struct PlanningFacts {
     pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
     /// The project's containers on this node, by id.
     pub(crate) containers: BTreeMap<String, FoundContainer>,
+    /// The services of the active profiles, whether they are selected or not.
+    pub(crate) active: BTreeSet<String>,
     /// The settings of the file that have no effect here.
     pub(crate) ignored: Vec<String>,
 }
@@ -164,8 +166,8 @@ pub(crate) fn plan(
     Ok(planner.planned)
 }
 
-/// On one machine, makes the restart of dependents that were not selected a part of the command. Orphans and containers
-/// that have ended are left alone.
+/// On one machine, makes the restart of dependents that were not selected a part of the command. Orphans, inactive
+/// profiles and containers that have ended are left alone.
 fn restarting_dependents(planner: &mut ProjectPlanner<'_>) {
     let tables = planner.tables;
     let is_recreated = |service: &&Service| {
@@ -183,10 +185,10 @@ fn restarting_dependents(planner: &mut ProjectPlanner<'_>) {
             continue;
         }
 
-        let is_in_file = planner.desired.known.iter().any(|name| name == tasks::short_name(service));
+        let is_active = planner.known.active.contains(tasks::short_name(service));
         let wanted = tables.tasks_of(&service.id).filter(|task| task.desired == TaskState::Running);
         let (running, others): (Vec<_>, Vec<_>) =
-            wanted.partition(|task| is_in_file && task.status.state == TaskState::Running);
+            wanted.partition(|task| is_active && task.status.state == TaskState::Running);
         planner.planned.services.extend(running.first().map(|task| task.service.clone()));
         planner.planned.writes.undisturbed.extend(others.iter().map(|task| task.id.clone()));
     }
@@ -281,11 +283,7 @@ impl PlanWrites {
             tx.modify::<Task>(task, |task| task.desired = TaskState::Shutdown)?;
         }
         self.keep.iter().try_for_each(|task| tasks::keep_container(tx, task))?;
-        for id in &self.undisturbed {
-            let service = tx.get::<Task>(id).and_then(|task| tx.services().get(&task.service));
-            let with = service.map(|service| tasks::started_with(tx, service)).unwrap_or_default();
-            tx.modify::<Task>(id, |task| task.started_with = with)?;
-        }
+        self.undisturbed.iter().try_for_each(|task| tasks::skip_restart(tx, task))?;
         for task in &self.outdated {
             tx.modify::<Task>(task, |task| task.spec_hash = OUTDATED_SPEC_HASH.into())?;
         }

@@ -34,7 +34,7 @@ impl ReconcileContext<'_> {
 
     /// Like [`Self::stops_later`], for containers that are replaced or restarted.
     pub(crate) fn replaces_later(&mut self, service: &Service) -> bool {
-        tasks::is_ending(self.tables, service) && self.stops_later(service)
+        tasks::is_on_one_machine(self.tables, &service.spec) && self.stops_later(service)
     }
 }
 

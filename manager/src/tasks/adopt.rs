@@ -56,3 +56,10 @@ pub(crate) fn keep_container(tx: &mut Tx<'_>, id: &TaskId) -> Result<(), StoreEr
     }
     Ok(())
 }
+
+/// Lets a task's container keep running although a dependency with `restart: true` has changed.
+pub(crate) fn skip_restart(tx: &mut Tx<'_>, id: &TaskId) -> Result<(), StoreError> {
+    let service = tx.get::<Task>(id).and_then(|task| tx.services().get(&task.service));
+    let with = service.map(|service| super::started_with(tx, service)).unwrap_or_default();
+    tx.modify::<Task>(id, |task| task.started_with = with)
+}

@@ -23,7 +23,7 @@ use hoist_store::{RecordIndex, Tables};
 
 use crate::marks::{MOVED_SPEC_HASH, QUEUED_MESSAGE};
 
-pub(crate) use adopt::{adopt, keep_container, newest_by_slot, vacant_slots};
+pub(crate) use adopt::{adopt, keep_container, newest_by_slot, skip_restart, vacant_slots};
 pub(crate) use definition::{
     is_changing_image, is_held_by_pause, is_on_one_machine, missing_record, rolled_back, undoes_data, update_config,
     why_stops_first, with_rollback,

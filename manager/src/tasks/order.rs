@@ -10,7 +10,7 @@ use hoist_store::{RecordIndex, Tables};
 
 use super::{
     DependencyState, dependency::depends_on, dependency_state, is_held_by_pause, is_lost, is_on_one_machine,
-    is_surplus, may_be_running, restarts_for, update_config, waited_for,
+    is_surplus, may_be_running, restarts_for, update_config, waited_for, why_stops_first,
 };
 
 /// Whether a service has a running container that is about to end, without anything having to start first.
@@ -35,19 +35,21 @@ fn ends_now(tables: &Tables, service: &Service, task: &Task) -> bool {
 
     match task.spec_hash == service.spec_hash {
         true => restarts_for(tables, service, task).is_some(),
-        false => is_replaced_at_once(service) && !is_held_by_pause(tables, task),
+        false => is_replaced_at_once(tables, service) && !is_held_by_pause(tables, task),
     }
 }
 
 /// Whether all of a service's old containers end before a new one starts. A rolling update keeps its own order.
-fn is_replaced_at_once(service: &Service) -> bool {
+fn is_replaced_at_once(tables: &Tables, service: &Service) -> bool {
     let state = service.update.as_ref().map(|update| update.state);
     let config = update_config(service);
     let is_rolling = matches!(service.spec.mode, ServiceMode::Replicated { replicas } if (1..replicas).contains(&config.parallelism));
 
-    config.order == UpdateOrder::StopFirst
-        && !is_rolling
-        && !matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
+    let mut running = tables.tasks_of(&service.id).filter(|task| task.status.state == TaskState::Running);
+    let stops_first =
+        config.order == UpdateOrder::StopFirst || running.all(|task| why_stops_first(tables, service, task).is_some());
+
+    stops_first && !is_rolling && !matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
 }
 
 /// Returns a service that depends on this one, directly or not, and has to end first.
@@ -74,8 +76,9 @@ pub(crate) fn starts_after_others<'a>(tables: &'a Tables, service: &'a Service) 
     // A `stop` of other services is no part of this start.
     let is_replaced = |other: &&Service| other.spec.lifecycle != ServiceLifecycle::Stopped && is_ending(tables, other);
     let project = tables.services().by(RecordIndex::Project, &origin.project).map(AsRef::as_ref);
-    let ending =
-        project.filter(|other: &&Service| other.id != service.id || is_replaced_at_once(other)).find(is_replaced);
+    let ending = project
+        .filter(|other: &&Service| other.id != service.id || is_replaced_at_once(tables, other))
+        .find(is_replaced);
 
     ending.or_else(|| indirect_dependency_on_its_way(tables, service))
 }

@@ -193,7 +193,11 @@ fn commands_act_on_the_services_and_volumes_that_they_name() {
         "services: {db: {IDLE, volumes: ['own:/a', 'shared:/b']}, app: {IDLE, volumes: ['shared:/b']}}\nvolumes: {own: , shared: }",
     );
     host.write("more.yaml", "{name: p, services: {more: {image: busybox, init: true, command: sleep 1000}}}");
-    for command in ["up -d", "compose -f more.yaml up -d", "compose -f more.yaml stop"] {
+    run(&host, "volume create p_own");
+    run(&host, "down -v");
+    assert_eq!(run(&host, "volume ls -q"), "");
+
+    for command in ["volume create p_own", "up -d", "compose -f more.yaml up -d", "compose -f more.yaml stop"] {
         run(&host, command);
     }
     assert_eq!([state(&host, "p-db-1"), state(&host, "p-more-1")], ["running", "exited"]);
@@ -222,4 +226,42 @@ services: {db: {IDLE}, app: {IDLE, depends_on: *on}, job: {image: busybox, comma
     run(&host, "up -d --force-recreate db");
     assert_ne!(started("app"), app);
     assert_eq!(started("job"), job);
+}
+
+#[test]
+fn create_starts_no_additional_replica() {
+    let host = project("services: {web: {IDLE}}");
+    run(&host, "up -d");
+    run(&host, "up --no-start --wait --scale web=2");
+    assert_eq!([state(&host, "p-web-1"), state(&host, "p-web-2")], ["running", "created"]);
+
+    run(&host, "compose start");
+    assert_eq!(state(&host, "p-web-2"), "running");
+}
+
+#[test]
+fn a_dependent_stops_before_a_service_with_an_update_config() {
+    let host = logging_project(
+        "services:
+  db: {SERVE db, ports: ['8080:80'], deploy: {update_config: {order: start-first}}}
+  app: {SERVE app 0.5, depends_on: {db: {condition: service_started, restart: true}}}",
+    );
+    run(&host, "up -d");
+    take_log(&host, 2);
+
+    run(&host, "up -d --force-recreate db");
+    let log = take_log(&host, 4);
+    assert!(log.starts_with("app-down db-down "), "{log}");
+}
+
+#[test]
+fn restart_follows_the_dependencies_that_the_file_has_now() {
+    let host = logging_project("services: {a: {SERVE a}, b: {SERVE b 0.5}}");
+    run(&host, "up -d");
+    take_log(&host, 2);
+
+    write_project(&host, &logging("services: {a: {SERVE a, depends_on: [b]}, b: {SERVE b 0.5}}"));
+    run(&host, "compose restart");
+    let log = take_log(&host, 4);
+    assert!(log.starts_with("b-down "), "{log}");
 }

@@ -28,7 +28,7 @@ pub struct UpArgs {
     #[arg(long)]
     pub no_deps: bool,
     /// Create the containers without starting them.
-    #[arg(long, conflicts_with_all = ["wait", "abort_on_container_exit"])]
+    #[arg(long, conflicts_with = "abort_on_container_exit")]
     pub no_start: bool,
     /// Also recreate the containers of services that these depend on.
     #[arg(long, conflicts_with = "no_recreate")]

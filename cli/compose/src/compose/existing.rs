@@ -7,7 +7,7 @@ use hoist_compose::RenamedProject;
 use hoist_docker::dto::volume::{Volume, VolumeList};
 use hoist_proto::label::{COMPOSE_VERSION, PROJECT};
 
-use super::{args::ProjectArgs, project};
+use super::{args::ProjectArgs, identity, project};
 
 /// The version in the labels of all releases that could ignore a name in that `.env`.
 const UNNUMBERED_VERSION: &str = "0.1.0";
@@ -24,6 +24,7 @@ enum ExistingProject {
 /// name.
 #[hoist_toolbox::boxed(local)]
 pub async fn select_project(context: &Context, args: &ProjectArgs) -> ProjectArgs {
+    let args = &identity::choose(context, args).await;
     match find_renamed(context, args).await {
         // Naming both the files and the project is the usual way to start a second project, such as for staging.
         Some((renamed, ExistingProject::Numbered)) if renamed.names_files => args.clone(),
@@ -35,6 +36,7 @@ pub async fn select_project(context: &Context, args: &ProjectArgs) -> ProjectArg
 /// Like [`select_project`], for a command that removes containers. Repeating it for a second project that is gone must
 /// not remove the first.
 pub(super) async fn select_project_to_remove(context: &Context, args: &ProjectArgs) -> ProjectArgs {
+    let args = &identity::choose(context, args).await;
     match find_renamed(context, args).await {
         Some((renamed, ExistingProject::Unnumbered)) => with_own_name(context, args, &renamed),
         Some((RenamedProject { name, own_name, .. }, ExistingProject::Numbered)) => {
@@ -92,7 +94,7 @@ async fn existing_project(context: &Context, renamed: &RenamedProject) -> Result
 }
 
 /// Also finds the volumes of `compose run`, which have no records.
-async fn volumes(context: &Context, project: &str) -> Result<Vec<Volume>, Failure> {
+pub(super) async fn volumes(context: &Context, project: &str) -> Result<Vec<Volume>, Failure> {
     let filters = serde_json::json!({ "label": [format!("{PROJECT}={project}")] }).to_string();
     let listed: VolumeList = context.client.get("/volumes").query("filters", filters).answer().await?;
     Ok(listed.volumes)

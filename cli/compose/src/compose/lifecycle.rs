@@ -291,7 +291,7 @@ pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> Com
         context.client.post(format!("/containers/{}/kill", path_segment(&container.id))).query("signal", &kill.signal)
     })
     .await?;
-    if let Some(project) = known.project.as_ref().filter(|_| kill.remove_orphans) {
+    if let Some(project) = known.project.as_ref().filter(|_| kill.remove_orphans && kill.services.is_empty()) {
         clear_orphans(context, args, project, true).await?;
     }
     Ok(Exit::OK)

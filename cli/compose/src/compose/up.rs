@@ -44,7 +44,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
         no_deps: up.no_deps,
         always_recreate_deps: up.always_recreate_deps,
         renew_anon_volumes: up.renew_anon_volumes,
-        wait: up.wait,
+        wait: up.wait && !up.no_start,
         wait_timeout: up.wait_timeout.map(Duration::from_secs),
         timeout: up.timeout.map(Duration::from_secs),
         no_start: up.no_start,

@@ -87,7 +87,9 @@ impl ControlApi {
         let began = watcher.began;
         let halted = self.inner.store.update(|tx| {
             let mut exempt = self.inner.starts.services();
-            exempt.extend(supervised(tx, services, began));
+            let updating = supervised(tx, services, began);
+            // A bad release that is undone must not leave the services down that wait for it.
+            exempt.extend(if events.is_closed() { updating } else { with_dependents(tx, &updating) });
             services.iter().filter(|id| !exempt.contains(*id)).try_for_each(|id| halt(tx, id))
         });
         Ok(halted.await?)
@@ -147,19 +149,28 @@ fn is_on_its_way(tables: &Tables, service: &Service) -> bool {
     tasks::is_ending(tables, service) || lacks_tasks(service, &wanted) || wanted.iter().any(is_moving)
 }
 
-/// Returns the services whose update or rollback goes on, and those that wait for them.
+/// Returns the services whose update or rollback goes on.
 fn supervised(tables: &Tables, services: &[ServiceId], began: Timestamp) -> BTreeSet<ServiceId> {
     let goes_on = |service: &&Arc<Service>| {
         let is_rejected = wanted_tasks(tables, service).iter().any(|task| task.status.state == TaskState::Rejected);
         service.update.as_ref().is_some_and(|update| match update.state {
-            UpdateState::Updating => has_own_update(service) && !is_rejected,
+            UpdateState::Updating => has_own_update(service) && !is_rejected && tasks::may_start(tables, service),
             UpdateState::RollbackStarted => true,
             UpdateState::RollbackCompleted => update.started >= began,
             _ => false,
         })
     };
 
-    let mut pending: Vec<_> = services.iter().filter_map(|id| tables.services().get(id)).filter(goes_on).collect();
+    services
+        .iter()
+        .filter_map(|id| tables.services().get(id))
+        .filter(goes_on)
+        .map(|service| service.id.clone())
+        .collect()
+}
+
+fn with_dependents(tables: &Tables, services: &BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
+    let mut pending: Vec<_> = services.iter().filter_map(|id| tables.services().get(id)).collect();
     let mut found = BTreeSet::new();
     while let Some(service) = pending.pop() {
         if found.insert(service.id.clone()) {
@@ -178,6 +189,12 @@ fn halt(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
     }
 
     let wanted = wanted_tasks(tx, &service);
+    for task in &wanted {
+        if tasks::restarts_for(tx, &service, task).is_some() {
+            tasks::skip_restart(tx, &task.id)?;
+        }
+    }
+
     let running: Vec<_> = wanted.iter().filter(|task| task.status.state == TaskState::Running).collect();
     for task in running.iter().filter(|task| task.spec_hash != service.spec_hash && !has_own_update(&service)) {
         tracing::info!(container = task.name, "the command has ended, so the container is not replaced");

@@ -58,6 +58,7 @@ impl ControlApi {
         if options.always_recreate_deps && options.no_recreate {
             return Err(ControlError::Conflict("--always-recreate-deps and --no-recreate are incompatible".into()));
         }
+        let active = project.services.keys().cloned().collect();
         let dependents =
             if options.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
         let mut project = project
@@ -88,6 +89,7 @@ impl ControlApi {
         let mut known = PlanningFacts {
             node: Some(self.inner.node.clone()),
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
+            active,
             own_paths: request.own_paths,
             file_images: self.find_sent_files(request.sent_files.as_ref(), request.passed_by.as_ref()).await,
             sent_files: request.sent_files,

@@ -120,6 +120,10 @@ impl ControlApi {
 
         let services = planned.services.clone();
         self.follow_plan(watcher, planned, &prepared.options, events).await?;
+        if prepared.options.no_start {
+            // A service that was held while it got more containers goes on with those that run.
+            self.adopt_containers(name).await?;
+        }
 
         let notices = self.inner.store.view(|tables| data_notices::of_claims(tables, &services));
         for message in notices.difference(&old_notices).cloned() {

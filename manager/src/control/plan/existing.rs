@@ -74,6 +74,8 @@ fn is_up_to_date(
         Some(service) => service == there.id.as_str() && found.label(label::SPEC_HASH) == Some(hash),
         None => {
             found.spec.labels.get(label::CONFIG_HASH) == wanted.labels.get(label::CONFIG_HASH)
+                // The digest does not cover `x-hoist-as-me`.
+                && (wanted.user.is_none() || found.spec.user == wanted.user)
                 && !needs_own_container(spec)
                 && !recreates_resources(planner)
         }

@@ -24,7 +24,7 @@ use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
     placement, protocol_version, routes,
-    tasks::newest_by_slot,
+    tasks::{is_on_one_machine, newest_by_slot},
 };
 
 const DEFAULT_ROUTE_PORT: u16 = 80;
@@ -268,7 +268,9 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let changed = hash != there.spec_hash;
     let replaces_all = changed && replacement.kept.is_empty();
     spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
-    if replaces_all && !running {
+    let adds_containers =
+        replacement.kept.len() < slots(spec.mode) as usize && is_on_one_machine(planner.tables, &spec);
+    if (replaces_all || adds_containers) && !running {
         spec.lifecycle = ServiceLifecycle::Created;
     }
     if changed {

@@ -31,6 +31,13 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
         return print_containers(context, &found, "restart");
     }
 
+    // A change of `depends_on` recreates no container, so its label may be outdated.
+    for container in &mut found {
+        if let Some(service) = known.project.as_ref().and_then(|project| project.services.get(container.service())) {
+            container.labels.insert(DEPENDS_ON.to_owned(), hoist_convert::depends_on_label(service));
+        }
+    }
+
     let stopped = stopped_in_cluster(context, &known.name, &found).await?;
     found.retain(|container| container.is_running() || !stopped.iter().any(|name| name == owner(container)));
     // A service that cannot start does not keep the others from being restarted.

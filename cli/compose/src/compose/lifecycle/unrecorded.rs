@@ -88,8 +88,10 @@ pub async fn remove_resources(
         let is_alone = context.client.info().await?.swarm.node_addr.is_empty();
         let listed: VolumeList = context.client.get("/volumes").answer().await?;
         for Volume { name, labels, .. } in listed.volumes {
-            // In a cluster, one that was made by hand may be a copy of the project's.
-            let is_own = labels.unwrap_or_default().get(PROJECT).map_or(is_alone, |owner| *owner == known.name);
+            // One that was made by hand may be another project's, or in a cluster a copy.
+            let has_default_name =
+                is_alone && project.volumes.keys().any(|key| name == format!("{}_{key}", known.name));
+            let is_own = labels.unwrap_or_default().get(PROJECT).map_or(has_default_name, |owner| *owner == known.name);
             if is_own
                 && selected.contains(&name)
                 && !records.iter().flat_map(|records| &records.volumes).any(|one| one.spec.name == name)
