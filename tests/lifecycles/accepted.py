@@ -54,6 +54,27 @@ def refused_port_of_orphan(found: Difference) -> bool:
     return refused and "port is already allocated" in docker.output
 
 
+def removed_killed_orphan(found: Difference) -> bool:
+    step = found.step
+    if step.verb != "kill" or "--remove-orphans" not in step.flags or step.targets:
+        return False
+    orphan = found.subject not in step.project or found.service.file != step.file
+    return orphan and found.aspect == "state" and not found.hoist
+
+
+def scaled_without_recreation(found: Difference) -> bool:
+    docker, hoist = found.outcome.docker, found.outcome.hoist
+    new = [engine.values(found.subject, "container").count("new") for engine in (docker, hoist)]
+    return found.step.verb == "scale" and new[1] < new[0] and found.aspect not in ("state", "order")
+
+
+def kept_finished_run(found: Difference) -> bool:
+    if found.step.verb not in ("up", "create") or "--remove-orphans" not in found.step.flags:
+        return False
+    unchanged = found.hoist == found.outcome.before.values(found.subject, "state")
+    return found.subject.endswith("(run)") and found.aspect == "state" and unchanged
+
+
 def met_paused_container(found: Difference) -> bool:
     return found.aspect != "order" and only_docker_refused(found, "cannot start a paused container")
 
@@ -69,6 +90,15 @@ def awaited_service_without_replicas(found: Difference) -> bool:
 
 
 def updated_as_configured(found: Difference) -> bool:
+    # During an overlap, the new container needs another name, and the old one outlasts other services' starts.
+    for name, service in found.step.project.items():
+        if service.keys.get("deploy.update_config") != {"order": "start-first"} or service.named_volume:
+            continue
+        if found.hoist == [f"started while the old {name} ran"]:
+            return True
+        if (found.subject, found.aspect) == (name, "name") and "running" in found.outcome.before.values(name, "state"):
+            return [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist] == found.docker
+
     overlapped = found.hoist == [f"started while the old {found.subject} ran"]
     only_writer = found.service.named_volume and len(found.outcome.before.values(found.subject, "state")) == 1
     return overlapped and "deploy.update_config" in found.service.keys and not only_writer
@@ -79,6 +109,12 @@ def awaited_possible_rollback(found: Difference) -> bool:
         return False
     gated = found.step.project.get(found.step.program.split()[-1], Service())
     return gated.keys.get("deploy.update_config") == {"failure_action": "rollback"}
+
+
+def rolled_back(found: Difference) -> bool:
+    docker, hoist, before = found.outcome.docker, found.outcome.hoist, found.outcome.before
+    restored = "running" in before.values(found.subject, "state") and f'"{found.subject}" was rolled' in hoist.output
+    return restored and docker.values("project", "exit") == ["failure"]
 
 
 def reused_replica_number(found: Difference) -> bool:
@@ -165,11 +201,15 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`restart` restarts the containers that exist, also if a dependency has none": restarted_without_dependency,
     "`up SERVICE` restarts running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
     "`up` fails before it changes anything if an orphan has the port": refused_port_of_orphan,
+    "`kill --remove-orphans` removes the orphans, as the flag says": removed_killed_orphan,
+    "`scale` recreates no container, so scaling causes no downtime": scaled_without_recreation,
+    "`up --remove-orphans` keeps the containers of `run`, so their logs survive": kept_finished_run,
     "a paused container does not make a command fail halfway": met_paused_container,
     "`--scale` may name a service that is not selected, so one script serves all profiles": scaled_unselected_service,
     "a dependency with `replicas: 0` is never awaited, so it can be switched off": awaited_service_without_replicas,
     "`update_config` applies, so a service is updated without downtime": updated_as_configured,
     "`up -d` waits for an update that may roll back, so its exit code gives the result": awaited_possible_rollback,
+    "`failure_action: rollback` applies, so the old release runs after a failed update": rolled_back,
     "replicas are numbered from 1 without gaps, so their names stay predictable": reused_replica_number,
     "a replica that was scaled away returns with its anonymous volume, so its data is kept": returned_replica_volume,
     "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,

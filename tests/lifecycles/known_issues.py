@@ -29,6 +29,6 @@ def left_out_unused_resource(found: Difference) -> bool:
 
 
 KNOWN_ISSUES: dict[str, Callable[[Difference], bool]] = {
-    "Hoist's and Docker's Compose recreate each other's unchanged containers": changed_client,
+    "Hoist and Docker's Compose 2 recreate each other's unchanged containers": changed_client,
     "a volume or network is not created until a container uses it": left_out_unused_resource,
 }
