@@ -63,3 +63,20 @@ fn files_are_fetched_from_git() {
     let output = host.other("sh", &["-ec", script, HOIST]).ok();
     assert_eq!(output, "remote\nname: here\n    image: busybox:local\nno compose file\n");
 }
+
+#[test]
+fn applications_whose_links_have_one_name_keep_their_volumes_apart() {
+    let host = TestHost::new();
+    host.busybox();
+    for application in ["a", "b"] {
+        let file = "{services: {db: {image: busybox, volumes: ['data:/data']}}, volumes: {data: }}";
+        host.write(&format!("{application}/one/compose.yaml"), file);
+        std::os::unix::fs::symlink("one", host.path().join(application).join("current")).unwrap();
+    }
+
+    for (application, command) in [("a", "up -d"), ("a", "down"), ("b", "down -v"), ("a", "down")] {
+        let link = host.path().join(application).join("current");
+        support::run(host.command(HOIST).current_dir(&link).env("PWD", &link).args(command.split(' '))).ok();
+    }
+    assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "current_data\n");
+}

@@ -79,15 +79,24 @@ async fn linked_directory(context: &Context, args: &ProjectArgs) -> Option<PathB
     let linked_args = ProjectArgs { linked_directory: Some(shell_directory()?), ..args.clone() };
     let linked = identify(&linked_args)?;
 
-    let follows_link = match identify(args) {
-        None => true,
-        Some(real) if real == linked || !is_same_file(&real.working_dir, &linked.working_dir) => false,
-        Some(real) => match existing_project_follows_link(context, &real, &linked).await {
-            Some(follows_link) => follows_link,
-            // With real paths, `up` recreates the containers that mount an earlier release.
-            None => paths_follow_link(args, &linked_args).unwrap_or(real.name != linked.name),
-        },
+    let Some(real) = identify(args) else { return linked_args.linked_directory };
+    if real == linked || !is_same_file(&real.working_dir, &linked.working_dir) {
+        return None;
+    }
+
+    let follows_link = match existing_project_follows_link(context, &real, &linked).await {
+        Some(follows_link) => follows_link,
+        // With real paths, `up` recreates the containers that mount an earlier release.
+        None => paths_follow_link(args, &linked_args).unwrap_or(real.name != linked.name),
     };
+    if !follows_link && real.name != linked.name {
+        context.printer.warn(format!(
+            "project {0:?} is named after the target of the link {1}; set \"name: {0}\" in the compose file to keep it \
+             and its volumes when the link changes",
+            real.name,
+            linked.working_dir.display()
+        ));
+    }
     linked_args.linked_directory.filter(|_| follows_link)
 }
 
@@ -108,18 +117,16 @@ async fn existing_project_follows_link(
 ) -> Option<bool> {
     let is_renamed = real.name != linked.name;
     if is_renamed && exists(context, real).await {
-        context.printer.warn(format!(
-            "keeping the existing project {:?}, which is named after the target of the link {}; \
-             set \"name: {}\" in the compose file to keep it when the link changes",
-            real.name,
-            linked.working_dir.display(),
-            real.name
-        ));
         return Some(false);
     }
 
-    // Containers from elsewhere belong to another application, whose link has the same name.
-    let directories = container_labels(context, &linked.name, WORKING_DIR).await;
+    // Containers and volumes from elsewhere belong to another application, whose link has the same name.
+    let mut directories = container_labels(context, &linked.name, WORKING_DIR).await;
+    if directories.is_empty() && is_renamed {
+        let volumes = existing::volumes(context, &linked.name).await.unwrap_or_default();
+        let labelled = volumes.into_iter().filter_map(|volume| volume.labels?.remove(WORKING_DIR));
+        directories.extend(labelled.filter(|directory| Path::new(directory).exists()));
+    }
     if !directories.is_empty() {
         let is_own = |directory: &Path| directory == linked.working_dir || is_renamed && is_release(directory, real);
         return Some(directories.iter().map(Path::new).any(is_own));

@@ -110,6 +110,7 @@ impl ControlApi {
             }
         }
         let mut desired = convert(&project, &chosen, &inputs).map_err(ControlError::Invalid)?;
+        note_link(&project, &mut desired).await;
         if options.stack {
             desired.label_as_stack();
         } else if !self.inner.store.view(is_cluster) {
@@ -336,6 +337,22 @@ impl ControlApi {
         }
         self.note_exposed_ports(&prepared.desired, &mut prepared.known).await;
         if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
+    }
+}
+
+/// Labels the volumes of a project behind a link with its path. Many applications call their link `current`, and after
+/// `down` only the volumes can tell whose they are.
+async fn note_link(project: &Project, desired: &mut DesiredProject) {
+    let directory = project.working_dir.clone();
+    if desired.volumes.is_empty() || !hoist_toolbox::blocking(move || directory.is_symlink()).await {
+        return;
+    }
+
+    for volume in desired.volumes.iter_mut().filter(|volume| !volume.external) {
+        volume
+            .spec
+            .labels
+            .insert(hoist_proto::label::WORKING_DIR.to_owned(), project.working_dir.display().to_string());
     }
 }
 
