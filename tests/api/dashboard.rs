@@ -206,7 +206,8 @@ fn every_page_responds() {
 fn repeatedly_failing_services_are_flagged_on_the_overview() {
     let host = TestHost::with_empty_disk();
     host.busybox();
-    let check = "healthcheck: {test: [CMD, sh, -c, 'echo the queue is full; exit 1'], interval: 1s, retries: 1}";
+    // Only the first check passes.
+    let check = "healthcheck: {test: 'echo the queue is full; mkdir /checked 2>&-', interval: 1s, retries: 1}";
     let policy = "deploy: {restart_policy: {delay: 100ms}}";
     host.write(
         "compose.yaml",

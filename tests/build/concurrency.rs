@@ -205,7 +205,7 @@ RUN false
     let first = read(&host, "keys-inline", "/id");
     host.hoist(&["builder", "prune", "-af"]).ok();
     let again = compose(&["--progress", "plain", "build"]);
-    assert!(again.stderr.contains("CACHED") && !again.stderr.contains("Service all  Failed"), "{}", again.stderr);
+    assert!(again.stdout.contains("CACHED") && !again.stderr.contains("Service all  Failed"), "{again:?}");
     assert_ne!(read(&host, "keys-inline", "/id"), first);
     for (key, words) in [
         ("privileged: true", "service x: build.privileged is not supported"),

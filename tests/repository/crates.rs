@@ -360,6 +360,8 @@ const NON_API_JSON_READERS: &[&str] = &[
     "cli/base/src/contexts/",
     "cli/base/src/credentials.rs",
     "cli/base/src/credentials/",
+    "cli/base/src/plugins.rs",
+    "cli/src/client_plugin.rs",
     "cli/src/preferences.rs",
 ];
 

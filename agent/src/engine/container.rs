@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError, Weak};
 
 use hoist_engine::{ContainerListOptions, ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout};
 use hoist_proto::{
-    label::TASK_SERVICE,
+    label::{SPEC_HASH, TASK_SERVICE},
     spec::{Claim, HealthState, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
 };
 use hoist_toolbox::chain;
@@ -25,7 +25,10 @@ impl Containers for EngineMachine {
         }
 
         let found = engine.inspect(&task.name).await.ok()?;
-        let ours = found.effective.labels.get(TASK_SERVICE).is_some_and(|service| *service == task.service.as_str());
+        // One that was created from another tool's definition must be adopted first.
+        let labels = &found.effective.labels;
+        let ours = labels.get(TASK_SERVICE).is_some_and(|service| *service == task.service.as_str())
+            && labels.contains_key(SPEC_HASH);
         ours.then(|| found.id.to_string()).and_then(take)
     }
 

@@ -134,6 +134,14 @@ impl TaskDriver {
             return;
         }
 
+        // A container that has taken the name of a removed one is an updater's, and about to be adopted.
+        let is_on_one_machine = task.project.is_some() && self.worker.inner.records.data_path().is_none();
+        if let Some(id) = self.status.container_id.as_ref().filter(|_| is_on_one_machine && !cancel.is_cancelled())
+            && self.machine().look(id, &self.status).await.is_none()
+        {
+            self.status.state = TaskState::Remove;
+        }
+
         let has_files = task.spec.container.labels.contains_key(label::SESSION) && task.desired != TaskState::Remove;
         if has_files {
             tracing::warn!(container = task.name, "keeping the container of a session that the managers do not know");

@@ -68,8 +68,8 @@ impl From<ControlError> for ApiError {
     }
 }
 
-/// `GET /hoist/v1/projects`.
-pub async fn list(With(state): With<ApiState>) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
+/// `GET /hoist/v1/projects`: with `unrecorded`, also those that only other tools have started.
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
     let mut projects = state.control()?.projects();
     if !state.member.is_active() {
         // Tasks do not show what users and other tools have done with the containers.
@@ -79,7 +79,7 @@ pub async fn list(With(state): With<ApiState>) -> Result<Json<Vec<ProjectSummary
                 project.states = summary.states;
             }
         }
-        projects.extend(found.into_values());
+        projects.extend(found.into_values().filter(|_| params.flag("unrecorded")));
         projects.sort_by(|a, b| a.name.cmp(&b.name));
     }
     Ok(Json(projects))

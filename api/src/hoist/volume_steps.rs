@@ -138,7 +138,9 @@ async fn examine(state: &ApiState, volumes: Vec<String>) -> Result<VolumeFacts, 
     for name in volumes {
         for id in state.engine.volumes().running_users(&name) {
             let container = state.engine.inspect(&id).await?;
-            if !container.spec.labels.contains_key(label::TASK) || container.spec.labels.contains_key(label::JOB) {
+            if !container.spec.labels.contains_key(label::TASK_SERVICE)
+                || container.spec.labels.contains_key(label::JOB)
+            {
                 return Err(ApiError::conflict(format!(
                     "container {} has volume {name} mounted, and belongs to no service; stop it first",
                     container.name

@@ -5,7 +5,10 @@
 
 mod stand_in;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{NodeId, TaskId},
@@ -26,7 +29,7 @@ const MAX_CONTAINER_NUMBER: u32 = 10_000;
 impl ControlApi {
     /// Records what has happened to a project's containers behind the control plane's back.
     #[hoist_toolbox::boxed]
-    pub(super) async fn adopt_containers(&self, project: &str) -> Result<(), ControlError> {
+    pub async fn adopt_containers(&self, project: &str) -> Result<(), ControlError> {
         let store = &self.inner.store;
         if store.view(is_cluster) {
             return Ok(());
@@ -144,7 +147,12 @@ fn assign_slots<'a>(
     let mut duplicates = Vec::new();
     for container in containers {
         let number = container.label(label::NUMBER).and_then(|number| number.parse().ok());
-        match number.filter(|number| (1..=MAX_CONTAINER_NUMBER).contains(number) && !slots.contains_key(number)) {
+        let is_free = |number: &u32| {
+            let was_replaced =
+                known.contains(&container.id) && newest.get(number).is_some_and(|task| container_of(task).is_some());
+            (1..=MAX_CONTAINER_NUMBER).contains(number) && !slots.contains_key(number) && !was_replaced
+        };
+        match number.filter(is_free) {
             Some(number) => slots.extend([(number, container)]),
             None if known.contains(&container.id) => {}
             None => duplicates.push(container),
@@ -203,8 +211,7 @@ fn note_containers(
             continue;
         }
 
-        let task =
-            holder.cloned().unwrap_or_else(|| tasks::new_task(service, *slot, Some(node.clone()), TaskId::random()));
+        let task = holder.cloned().unwrap_or_else(|| task_for_foreign(service, *slot, node));
         adopting.push(Task {
             name: container.name.clone(),
             desired: if spec.lifecycle == ServiceLifecycle::Stopped { TaskState::Shutdown } else { TaskState::Running },
@@ -229,4 +236,11 @@ fn note_containers(
         tx.modify::<Service>(&service.id, |service| service.spec = spec)?;
     }
     Ok(())
+}
+
+/// An unhealthy container of another tool is not replaced: the recorded definition may be older than its own.
+fn task_for_foreign(service: &Service, slot: u32, node: &NodeId) -> Task {
+    let mut task = tasks::new_task(service, slot, Some(node.clone()), TaskId::random());
+    Arc::make_mut(&mut task.spec).restart = None;
+    task
 }

@@ -115,7 +115,7 @@ fn an_interrupted_down_leaves_the_rest_running() {
     assert!(wait_until(|| state(&host, "p-app-1").is_empty()));
     let_control_plane_act(&host);
     assert_eq!(state(&host, "p-db-1"), "running");
-    run(&host, "up -d");
+    run(&host, "compose rollback 1");
 }
 
 #[test]
@@ -264,4 +264,13 @@ fn restart_follows_the_dependencies_that_the_file_has_now() {
     run(&host, "compose restart");
     let log = take_log(&host, 4);
     assert!(log.starts_with("b-down "), "{log}");
+}
+
+#[test]
+fn start_needs_no_dependency_that_was_removed() {
+    let host = project("services: {db: {IDLE}, app: {IDLE, depends_on: [db]}}");
+    for command in ["up -d", "compose stop", "compose rm -f db", "compose start"] {
+        run(&host, command);
+    }
+    assert_eq!(run(&host, "ps -a --format {{.Names}}={{.State}}"), "p-app-1=running");
 }

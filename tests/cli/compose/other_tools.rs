@@ -11,13 +11,13 @@ fn run_as_compose(host: &TestHost, service: &str, number: u32) -> String {
     let hash = run(host, &format!("compose config --hash {service}")).replace(&format!("{service} "), "");
     let labels = format!("project=p service={service} oneoff=False container-number={number} config-hash={hash}");
     let flags: Vec<String> = labels.split(' ').map(|label| format!("-l com.docker.compose.{label}")).collect();
-    run(
-        host,
-        &format!(
-            "run -d --init --network none -v /d --name p-{service}-{number} {} busybox sleep 1000",
-            flags.join(" ")
-        ),
-    )
+    let create = format!(
+        "create --init --network none -v /d --name p-{service}-{number} {} busybox sleep 1000",
+        flags.join(" ")
+    );
+
+    let id = run(host, &create);
+    run(host, &format!("start {id}"))
 }
 
 fn all_ids(host: &TestHost) -> String {
@@ -140,4 +140,17 @@ fn a_created_container_may_be_started_or_removed_by_hand() {
     run(&host, "up -d");
     assert_eq!(run(&host, "inspect -f {{.State.StartedAt}} p-a-1"), started);
     run(&host, "exec p-b-1 true");
+}
+
+#[test]
+fn a_service_keeps_its_data_and_its_history_when_another_compose_recreates_it() {
+    let host = project("services: {db: {IDLE, hostname: first, network_mode: none, volumes: [/d]}}");
+    run(&host, "up -d");
+    run(&host, "rm -f p-db-1");
+    run_as_compose(&host, "db", 1);
+    assert!(wait_until(|| host.daemon_log().contains("adopting a container")), "routes must not wait for a command");
+    assert!(wait_until(|| run(&host, "compose data").contains("/d")), "backups go by this");
+
+    run(&host, "compose rollback 1");
+    assert_eq!(run(&host, "exec p-db-1 hostname"), "first");
 }

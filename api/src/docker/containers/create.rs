@@ -22,7 +22,8 @@ pub async fn create(
     let size = body.host_config.as_ref().and_then(|host| console_size(Some(host.console_size)));
     let size = size.filter(|_| body.tty);
     let query = CreateContainerQuery { name: params.text("name"), platform: params.text("platform") };
-    let translated = create::container_verbatim(query, body, version)?;
+    let mut translated = create::container_verbatim(query, body, version)?;
+    super::replicas::add_owner(&state, &mut translated.spec.labels);
     let made = state.engine.create(translated.spec).await?;
     if let Some(size) = size {
         state.engine.set_initial_terminal_size(made.id.as_str(), size)?;

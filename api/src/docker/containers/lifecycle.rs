@@ -33,6 +33,8 @@ pub async fn start(With(state): With<ApiState>, Path(id): Path<String>, params: 
         }
         return Err(err.into());
     }
+
+    super::replicas::note_start(&state, &id).await;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -9,6 +9,7 @@ pub mod inspect;
 pub mod lifecycle;
 pub mod list;
 pub mod logs;
+mod replicas;
 pub mod stats;
 pub mod update;
 pub mod wait;

@@ -91,8 +91,9 @@ async fn remove(
     let had_resources = unrecorded::remove_resources(context, &mut last, known, records.as_ref(), options).await?;
     last.finish();
 
+    // The control plane may still know of data on other nodes; otherwise it warns that there is nothing to remove.
     if !had_containers && !has_services && !had_resources {
-        context.printer.warn(format!("no resource found to remove for project {:?}", known.name));
+        change(context, args, &known.name, "down", options).await?;
     }
     Ok(())
 }

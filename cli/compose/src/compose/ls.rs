@@ -12,7 +12,8 @@ use super::{
 /// `hoist compose ls`.
 #[hoist_toolbox::boxed(local)]
 pub async fn ls(context: &Context, flags: &LsArgs) -> CommandResult {
-    let mut projects: Vec<ProjectSummary> = context.client.get("/hoist/v1/projects").read().await?;
+    let mut projects: Vec<ProjectSummary> =
+        context.client.get("/hoist/v1/projects").flag("unrecorded", true).read().await?;
     projects.sort_by(|a, b| a.name.cmp(&b.name));
     let running = |project: &ProjectSummary| project.states.keys().any(|state| state != "exited" && state != "created");
     projects.retain(|project| flags.all || running(project));

@@ -69,7 +69,10 @@ impl ControlApi {
                     going.services.iter().for_each(|id| order.add(id.as_str()));
                 }
                 give_up_lost_anonymous_volumes(tx, &going)?;
-                revisions::forget_if_gone(tx, name)?;
+                // An interruption would leave services that need their history.
+                if !self.is_interruptible {
+                    revisions::forget_if_gone(tx, name)?;
+                }
                 watcher.record_baseline(tx, going.services.iter().cloned());
                 watcher.watch_resources(tx, name);
                 Ok(going)
@@ -89,6 +92,7 @@ impl ControlApi {
 
         let ending = watcher.watch_until(|tables, _| all_containers_gone(tables, &going.services));
         self.follow_ending(&before, events, ending).await?;
+        self.inner.store.update(|tx| revisions::forget_if_gone(tx, name)).await.map_err(ControlError::from)?;
         self.remove_resources(&mut going, order, &mut watcher, events).await?;
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
         if options.volumes {

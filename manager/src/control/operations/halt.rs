@@ -204,7 +204,10 @@ fn halt(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
     let unstarted: Vec<_> = wanted.iter().filter(|task| is_unstarted(task)).collect();
     if running.is_empty() && (!unstarted.is_empty() || lacks_tasks(&service, &wanted)) {
         tracing::info!(service = spec.name, "the command has ended, so the service is not started");
-        return tx.modify::<Service>(id, |service| service.spec.lifecycle = ServiceLifecycle::Created);
+        return tx.modify::<Service>(id, |service| match service.spec.sleep_after {
+            Some(_) => service.spec.mode = ServiceMode::Replicated { replicas: 0 },
+            None => service.spec.lifecycle = ServiceLifecycle::Created,
+        });
     }
 
     // Its other replicas keep their routes and restarts, so these count as stopped by hand.

@@ -6,8 +6,8 @@ use hoist_convert::pre_start;
 use hoist_proto::{
     id::ServiceId,
     spec::{
-        ProjectEvent, RmOptions, ScaleOptions, Service, ServiceLifecycle, ServiceMode, StartOptions, StopOptions, Task,
-        TaskState,
+        DependencyCondition, ProjectEvent, RmOptions, ScaleOptions, Service, ServiceLifecycle, ServiceMode,
+        StartOptions, StopOptions, Task, TaskState,
     },
 };
 use hoist_store::{RecordIndex, Tables, Tx};
@@ -279,6 +279,14 @@ fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
     // `up --no-deps` was meant for that start only.
     if service.spec.start_alone && tasks::can_await_dependencies(tx, service) {
         tx.modify::<Service>(&service.id, |service| service.spec.start_alone = false)?;
+    }
+    // As with Compose, a dependency that was removed only matters if its health or its result does.
+    for (index, dependency) in service.spec.depends_on.iter().enumerate() {
+        if dependency.condition == DependencyCondition::ServiceStarted
+            && tx.services().named(&dependency.service).is_none()
+        {
+            tx.modify::<Service>(&service.id, |service| service.spec.depends_on[index].required = false)?;
+        }
     }
     if service.spec.lifecycle != ServiceLifecycle::Running {
         tx.modify::<Service>(&service.id, |service| service.spec.lifecycle = ServiceLifecycle::Running)?;

@@ -39,7 +39,7 @@ pub(super) fn vacant_slots(
     tasks::vacant_slots(&filled)
 }
 
-/// Returns the slots whose adopted containers match the definition, and those whose do not.
+/// Returns the slots whose adopted containers match the definition, and those whose are not known to.
 pub(super) fn compare_adopted(
     planner: &ProjectPlanner<'_>,
     there: &Service,
@@ -51,8 +51,9 @@ pub(super) fn compare_adopted(
     let mut outdated = BTreeSet::new();
 
     for (slot, task) in tasks.iter().filter(|(_, task)| task.adopted.is_some()) {
-        let Some(found) = planner.known.container_of(task) else { continue };
-        let group = if is_up_to_date(planner, found, there, spec, &hash) { &mut matching } else { &mut outdated };
+        let matches =
+            planner.known.container_of(task).is_some_and(|found| is_up_to_date(planner, found, there, spec, &hash));
+        let group = if matches { &mut matching } else { &mut outdated };
         group.insert(*slot);
     }
     (matching, outdated)
@@ -70,8 +71,8 @@ fn is_up_to_date(
     let has_image = image.zip(found.status.image_id.as_ref()).is_none_or(|(image, own)| own == image);
     let networks: BTreeSet<_> = wanted.networks.iter().map(|attachment| &attachment.network).collect();
 
-    let has_definition = match found.label(label::TASK_SERVICE) {
-        Some(service) => service == there.id.as_str() && found.label(label::SPEC_HASH) == Some(hash),
+    let has_definition = match found.label(label::SPEC_HASH) {
+        Some(own) => own == hash && found.label(label::TASK_SERVICE) == Some(there.id.as_str()),
         None => {
             found.spec.labels.get(label::CONFIG_HASH) == wanted.labels.get(label::CONFIG_HASH)
                 // The digest does not cover `x-hoist-as-me`.

@@ -37,7 +37,7 @@ pub(super) fn replacement(
     }
 
     let mut own = tasks.clone();
-    own.retain(|_, task| task.adopted.is_none() || planner.known.container_of(task).is_none());
+    own.retain(|_, task| task.adopted.is_none());
     let cause = recreate_cause(planner, there, spec, &own);
     let (mut kept, outdated) = existing::compare_adopted(planner, there, spec, tasks);
     if spec_hash(spec) != there.spec_hash {

@@ -1,0 +1,38 @@
+//! Keeps a service's routes, backups and protected data when another tool creates or starts its containers on one machine.
+
+use std::collections::BTreeMap;
+
+use hoist_proto::label;
+
+use crate::ApiState;
+
+/// Labels a container of Docker's Compose as a replica of its service, if Hoist knows that, so that it claims its data.
+pub(super) fn add_owner(state: &ApiState, labels: &mut BTreeMap<String, String>) {
+    if let Some(owner) = owner(state, labels) {
+        labels.extend(owner.map(|(key, value)| (key.to_owned(), value)));
+    }
+}
+
+fn owner(state: &ApiState, labels: &BTreeMap<String, String>) -> Option<[(&'static str, String); 2]> {
+    if labels.get(label::ONE_OFF)? != "False" || labels.contains_key(label::TASK_SERVICE) || state.member.is_active() {
+        return None;
+    }
+
+    let project = labels.get(label::PROJECT)?;
+    let slot: u32 = labels.get(label::NUMBER)?.parse().ok()?;
+    let service = state.member.control()?.service(&format!("{project}_{}", labels.get(label::SERVICE)?)).ok()?;
+
+    (service.spec.compose.as_ref()?.project == *project).then(|| {
+        [(label::TASK_SERVICE, service.id.to_string()), (label::TASK_NAME, format!("{}.{slot}", service.spec.name))]
+    })
+}
+
+/// Tells the control plane that a container was started without it, if that belongs to a project's service.
+pub(super) async fn note_start(state: &ApiState, id: &str) {
+    let project = state.engine.claimant(id).and_then(|claimant| claimant.project);
+    let Some((project, control)) = project.zip(state.member.control()) else { return };
+
+    if let Err(error) = control.adopt_containers(&project).await {
+        tracing::warn!(project, %error, "cannot record a container that was started by hand; the next command does that");
+    }
+}
