@@ -83,13 +83,17 @@ impl<'a> Browser<'a> {
     #[track_caller]
     pub fn click(&self, text: &str) {
         let place = format!("//main//*[self::a or self::button or self::summary][normalize-space()='{text}']");
-        let mut clicked = Ok(Value::Null);
-        // If a live update has replaced the element since it was found, nothing was clicked.
-        wait_until(|| {
-            clicked = self.call("POST", &format!("{}/click", self.find(&place)), &json!({}));
-            !clicked.as_ref().is_err_and(|error| error.contains("stale element"))
-        });
-        clicked.unwrap();
+        let Err(error) = self.call("POST", &format!("{}/click", self.find(&place)), &json!({})) else { return };
+        assert!(error.contains("stale element"), "{text}: {error}");
+
+        // A live update has replaced the element, which on a busy machine can happen between any two requests. In the page,
+        // it is found and clicked in one step.
+        let script =
+            "const found = document.evaluate(arguments[0], document, null, XPathResult.FIRST_ORDERED_NODE_TYPE);
+            found.singleNodeValue?.click();
+            return found.singleNodeValue !== null";
+        let request = json!({ "script": script, "args": [place] });
+        assert!(wait_until(|| self.call("POST", "/execute/sync", &request).unwrap() == json!(true)), "{text} is gone");
     }
 
     pub fn type_in(&self, xpath: &str, text: &str) {
