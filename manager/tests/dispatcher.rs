@@ -276,7 +276,10 @@ async fn start_failure_is_reported_with_its_cause() {
     let (_, last) = collect_events(control.up("demo", request(TWO_SERVICES_YAML))).await;
     assert_eq!(last, ProjectEvent::Error { message: "container demo-db-1: command not found: x".into(), exit_code: 1 });
     let nowhere = "services: {a: {image: a, deploy: {placement: {constraints: [node.labels.x==y]}}}}";
-    let (_, last) = collect_events(control.up("demo", request(nowhere))).await;
+    // On one machine, only a stack has constraints.
+    let mut stack = request(nowhere);
+    stack.options.stack = true;
+    let (_, last) = collect_events(control.up("demo", stack)).await;
     let ProjectEvent::Error { message, .. } = last else { panic!("{last:?}") };
     assert_eq!(
         message,
