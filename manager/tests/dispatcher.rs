@@ -275,7 +275,8 @@ async fn start_failure_is_reported_with_its_cause() {
     let control = world.manager.control().clone();
     let (_, last) = collect_events(control.up("demo", request(TWO_SERVICES_YAML))).await;
     assert_eq!(last, ProjectEvent::Error { message: "container demo-db-1: command not found: x".into(), exit_code: 1 });
-    let nowhere = "services: {a: {image: a, deploy: {placement: {constraints: [node.labels.x==y]}}}}";
+    let nowhere =
+        "services: {a: {image: a, container_name: demo-a-1, deploy: {placement: {constraints: [node.labels.x==y]}}}}";
     // On one machine, only a stack has constraints.
     let mut stack = request(nowhere);
     stack.options.stack = true;
