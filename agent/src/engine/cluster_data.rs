@@ -9,14 +9,14 @@ use std::{
 use futures_util::future::BoxFuture;
 use hoist_engine::{ClusterData, VolumeHolders};
 use hoist_proto::{
-    label::TASK_SERVICE,
+    label::{SPEC_HASH, TASK_SERVICE},
     spec::{Claim, ContainerSpec, DataKind, FileContent, Mount, ResourcesInUse, TaskState, VolumeSpec},
     wire::{FindBlobRequest, FindSuccessorRequest, FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
 use hoist_volume::Volume;
 
-use super::{EngineMachine, labels::SPEC_HASH_LABEL};
+use super::EngineMachine;
 
 /// How long a user's command waits for a manager.
 const MANAGER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -125,7 +125,8 @@ impl EngineMachine {
 
 impl ClusterData for EngineMachine {
     fn file_source(&self, container: &ContainerSpec, index: usize) -> Option<PathBuf> {
-        let (service, hash) = (container.labels.get(TASK_SERVICE)?, container.labels.get(SPEC_HASH_LABEL)?);
+        let service = container.labels.get(TASK_SERVICE)?;
+        let hash = container.labels.get(SPEC_HASH)?;
         let known = self.inner.records.lock_state();
         let task = known.assigned.tasks.values().find(|task| {
             let has_definition = task.spec_hash.as_str() == hash || task.adopted.is_some();

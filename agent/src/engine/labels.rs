@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use hoist_proto::{label, spec::Task};
 
 pub(super) const SERVICE_NAME_LABEL: &str = "hoist.service.name";
-pub(super) const SPEC_HASH_LABEL: &str = label::SPEC_HASH;
 pub(super) const SWARM_TASK_LABEL: &str = "com.docker.swarm.task";
 
 /// Returns the id of the service and the slot for which a container with these labels was created.
@@ -21,7 +20,7 @@ pub(super) fn add_task_labels(labels: &mut BTreeMap<String, String>, task: &Task
     put(SERVICE_NAME_LABEL, task.service_name.to_string());
     put(label::TASK, task.id.to_string());
     put(label::TASK_NAME, format!("{}.{}", task.service_name, task.slot));
-    put(SPEC_HASH_LABEL, task.spec_hash.to_string());
+    put(label::SPEC_HASH, task.spec_hash.to_string());
     if let Some(project) = &task.project {
         put(label::NUMBER, task.slot.max(1).to_string());
         if !task.spec.is_stack() {

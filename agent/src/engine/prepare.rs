@@ -15,12 +15,7 @@ use hoist_proto::{
 use hoist_toolbox::chain;
 
 use super::{
-    EngineMachine,
-    anonymous_volumes::take_over,
-    devices,
-    labels::{self, SPEC_HASH_LABEL},
-    pull::PullProgressReporter,
-    resources::has_ipv6,
+    EngineMachine, anonymous_volumes::take_over, devices, labels, pull::PullProgressReporter, resources::has_ipv6,
     template::TemplateValues,
 };
 use crate::task::{Containers, PrepareError, PrepareRequest, TaskContainer};
@@ -129,7 +124,7 @@ impl EngineMachine {
         };
         let label = |key: &str| found.effective.labels.get(key).map(String::as_str);
         let same = label(label::TASK_SERVICE) == Some(task.service.as_str())
-            && label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str());
+            && label(label::SPEC_HASH) == Some(task.spec_hash.as_str());
         if same
             && has_addresses(&found.spec, task)
             && devices::has_task_devices(&found.spec, task)

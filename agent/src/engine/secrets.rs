@@ -6,10 +6,13 @@ use std::{
 };
 
 use hoist_link::UnlockKey;
-use hoist_proto::{label::TASK_SERVICE, spec::Task};
+use hoist_proto::{
+    label::{SPEC_HASH, TASK_SERVICE},
+    spec::Task,
+};
 use hoist_toolbox::AtomicWrite;
 
-use super::{EngineMachine, labels::SPEC_HASH_LABEL};
+use super::EngineMachine;
 
 /// A file in the agent's directory that is encrypted with a key of its own.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +77,7 @@ impl EngineMachine {
             let Ok(container) = self.inner.engine.inspect(&task.name).await else { continue };
             let label = |key: &str| container.spec.labels.get(key).map(String::as_str);
             if label(TASK_SERVICE) == Some(task.service.as_str())
-                && (label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str())
+                && (label(SPEC_HASH) == Some(task.spec_hash.as_str())
                     || task.adopted.as_deref() == Some(container.id.as_str()))
                 && let Err(error) = self.restore_secrets_of(container.id.as_str(), &task)
             {

@@ -1,16 +1,12 @@
 //! The loop of one task.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use hoist_proto::{
     clock::Timestamp,
-    label,
     spec::{HealthState, RestartCondition, Task, TaskState, TaskStatus},
 };
 use tokio::sync::watch;
@@ -43,11 +39,8 @@ pub(crate) struct TaskDriver {
     signalled: bool,
     pub(super) waits_for_writer_since: Option<tokio::time::Instant>,
     /// Set when the node has moved to another cluster, in which case the container is left untouched.
-    left_alone: Arc<AtomicBool>,
+    pub(super) left_alone: Arc<AtomicBool>,
 }
-
-/// How long a task's remaining connections get to finish before its container is stopped.
-const CONNECTION_DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
 /// How to continue after a step.
 pub(super) enum NextStep {
@@ -118,53 +111,6 @@ impl TaskDriver {
         Box::pin(self.clear_away()).await;
         if self.status.state.is_final() {
             self.worker.note_left(&id);
-        }
-    }
-
-    /// Removes the container of a task that the manager no longer knows, because it must not keep running. A session's
-    /// is only stopped: it has the only copy of the files, and the manager's records may be those of an old snapshot.
-    async fn clear_away(&mut self) {
-        if self.left_alone.load(Ordering::SeqCst) {
-            return;
-        }
-        let cancel = self.worker.inner.cancel.clone();
-        let task = self.desired.borrow().clone();
-        if self.status.state.is_final() && self.worker.is_superseded(&task) {
-            self.worker.reports().forget(&task.id);
-            return;
-        }
-
-        // A container that has taken the name of a removed one is an updater's, and about to be adopted.
-        let is_on_one_machine = task.project.is_some() && self.worker.inner.records.data_path().is_none();
-        if let Some(id) = self.status.container_id.as_ref().filter(|_| is_on_one_machine && !cancel.is_cancelled())
-            && self.machine().look(id, &self.status).await.is_none()
-        {
-            self.status.state = TaskState::Remove;
-        }
-
-        let has_files = task.spec.container.labels.contains_key(label::SESSION) && task.desired != TaskState::Remove;
-        if has_files {
-            tracing::warn!(container = task.name, "keeping the container of a session that the managers do not know");
-        }
-
-        // A task with the same container's name would take it over while it is being removed.
-        self.worker.clearing().insert(task.name.clone());
-        let is_done = |state: TaskState| if has_files { state.is_final() } else { state == TaskState::Remove };
-        while !cancel.is_cancelled() && !is_done(self.status.state) {
-            let next = if has_files { self.shut_down(&task).await } else { self.remove(&task).await };
-            let pause = match next {
-                NextStep::Pause(pause) => Some(pause),
-                NextStep::Again | NextStep::Wait => continue,
-            };
-            tokio::select! {
-                biased;
-                () = cancel.cancelled() => return,
-                () = sleep(pause) => {}
-            }
-        }
-        self.worker.clearing().remove(&task.name);
-        if !cancel.is_cancelled() {
-            self.worker.reports().forget(&task.id);
         }
     }
 
@@ -431,98 +377,10 @@ impl TaskDriver {
         NextStep::Again
     }
 
-    /// Looks for the task's container anew: another tool may have replaced it, or another task adopted it.
-    async fn find_container(&self, task: &Task) -> Option<TaskContainer> {
+    /// Looks for the task's container again: another tool may have replaced it, or another task adopted it.
+    pub(super) async fn find_container(&self, task: &Task) -> Option<TaskContainer> {
         let known = self.container.as_ref().map(|container| container.id.as_str());
         self.machine().find(task, known.or(self.status.container_id.as_deref())).await
-    }
-
-    async fn shut_down(&mut self, task: &Task) -> NextStep {
-        self.container = self.find_container(task).await;
-        // If the container exited on its own while the node was away, report that result.
-        if let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running)
-            && let Some(ObservedContainer { status, .. }) = self.machine().look(&container.id, &self.status).await
-            && status.state == TaskState::Complete
-        {
-            self.set(status);
-            return NextStep::Again;
-        }
-        self.drain(task).await;
-        self.save_checkpoint(task).await;
-        if let Some(container) = &self.container
-            && let Err(error) = self.machine().stop(&container.id, task).await
-        {
-            return self.retry_later("cannot be stopped", error);
-        }
-        if let Some(container) = &self.container
-            && let Some(seen) = self.machine().look(&container.id, &self.status).await
-        {
-            self.status.exit_code = seen.exit_code.or(self.status.exit_code);
-        }
-        self.status.pid = None;
-        self.status.error = None;
-        self.report(TaskState::Shutdown, "stopped");
-        NextStep::Again
-    }
-
-    async fn remove(&mut self, task: &Task) -> NextStep {
-        if self.status.state == TaskState::Remove {
-            return NextStep::Wait;
-        }
-        self.container = self.find_container(task).await;
-        self.drain(task).await;
-        if let Some(container) = &self.container {
-            if let Err(error) = self.machine().stop(&container.id, task).await {
-                return self.retry_later("cannot be stopped", error);
-            }
-            if !self.status.state.is_final() {
-                self.status.pid = None;
-                self.report(TaskState::Shutdown, "stopped");
-            }
-            if let Some(container) = &self.container
-                && let Err(error) = self.machine().remove(&container.id, task).await
-            {
-                return self.retry_later("cannot be removed", error);
-            }
-        }
-        self.container = None;
-        self.status.container_id = None;
-        self.status.error = None;
-        self.report(TaskState::Remove, "removed");
-        NextStep::Again
-    }
-
-    /// Waits until all nodes have stopped sending new connections to the task; existing connections may finish
-    /// meanwhile.
-    async fn drain(&self, task: &Task) {
-        let requests = task.spec.request_drain_timeout();
-        if self.status.state == TaskState::Running
-            && let Some(container) = &self.container
-            && (requests.is_some() || self.worker.inner.records.is_service_backend(task))
-        {
-            // After a reboot it has no connections, and its restart policy could start it during the wait.
-            if self.machine().look(&container.id, &self.status).await.is_some_and(|seen| seen.status.interrupted) {
-                return;
-            }
-
-            // Only a stop that the manager ordered is already propagating to the other nodes.
-            if task.desired > TaskState::Running {
-                self.worker.inner.withdrawals.wait(&task.id, requests.unwrap_or_default()).await;
-            }
-            tokio::time::sleep(CONNECTION_DRAIN_PERIOD).await;
-        }
-    }
-
-    async fn stop_and_remove(&mut self, task: &Task) {
-        self.drain(task).await;
-        let Some(container) = self.container.take() else { return };
-        let ended = match self.machine().stop(&container.id, task).await {
-            Ok(()) => self.machine().remove(&container.id, task).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = ended {
-            tracing::warn!(task = %task.id, %error, "cannot remove an unhealthy container");
-        }
     }
 
     pub(super) fn retry_later(&mut self, message: &str, error: String) -> NextStep {

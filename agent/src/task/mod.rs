@@ -7,6 +7,7 @@ mod checkpoint;
 mod containers;
 mod data;
 mod driver;
+mod ending;
 mod predecessors;
 mod reboot;
 mod starting;
