@@ -29,7 +29,10 @@ use hoist_proto::{
         COMPOSE_VERSION, CONFIG_FILES, CONFIG_HASH, DEPENDS_ON, ENV_FILES, ONE_OFF, PROJECT, SERVICE, STACK,
         STACK_IMAGE, WORKING_DIR,
     },
-    spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
+    spec::{
+        ComposeOrigin, DependencyCondition, FileDependencies, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec,
+        VolumeSpec,
+    },
 };
 use serde_json::Value;
 
@@ -262,6 +265,12 @@ pub fn needed_files(project: &Project) -> Vec<String> {
 /// Returns the cluster's name for a compose service.
 pub fn service_name(project: &str, service: &str) -> String {
     format!("{project}_{service}")
+}
+
+/// Returns the dependencies of all services, whether their profiles are active or not.
+pub fn file_dependencies(project: &Project) -> FileDependencies {
+    let services = project.services.values().chain(project.disabled_services.values());
+    services.map(|service| (service_name(&project.name, &service.name), dependencies(project, service))).collect()
 }
 
 fn dependencies(project: &Project, service: &Service) -> Vec<ServiceDependency> {

@@ -200,7 +200,7 @@ pub(crate) fn can_await_dependencies(tables: &Tables, service: &Service) -> bool
 }
 
 /// Returns whether a service depends on the one with this name, directly or not.
-pub(super) fn depends_on(tables: &Tables, service: &Service, name: &str) -> bool {
+pub(crate) fn depends_on(tables: &Tables, service: &Service, name: &str) -> bool {
     let (mut pending, mut seen) = (vec![service], HashSet::new());
     while let Some(service) = pending.pop() {
         let new = service.spec.depends_on.iter().filter(|dependency| seen.insert(dependency.service.as_str()));

@@ -9,8 +9,8 @@ use hoist_proto::spec::{Service, ServiceLifecycle, ServiceMode, Task, TaskState,
 use hoist_store::{RecordIndex, Tables};
 
 use super::{
-    DependencyState, dependency::depends_on, dependency_state, is_held_by_pause, is_lost, is_on_one_machine,
-    is_surplus, may_be_running, restarts_for, update_config, waited_for, why_stops_first,
+    DependencyState, dependency_state, depends_on, is_held_by_pause, is_lost, is_on_one_machine, is_surplus,
+    may_be_running, restarts_for, update_config, waited_for, why_stops_first,
 };
 
 /// Whether a service has a running container that is about to end, without anything having to start first.

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterNetwork, ClusterVolume, HealthState, PublishedPort, PullPolicy, Service, Task, TaskState,
+    ClusterNetwork, ClusterVolume, HealthState, PublishedPort, PullPolicy, Service, ServiceDependency, Task, TaskState,
     container::base64_bytes,
 };
 use crate::id::NodeId;
@@ -108,6 +108,9 @@ pub struct UpOptions {
     pub recreate_volumes: bool,
 }
 
+/// The dependencies that the compose file has now, by the service's full name. Empty if there was no file.
+pub type FileDependencies = BTreeMap<String, Vec<ServiceDependency>>;
+
 /// The body of `down`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -126,6 +129,8 @@ pub struct DownOptions {
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inactive: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dependencies: FileDependencies,
     /// The keys of the volumes that `volumes` removes; `None` if there was no file, and then it removes all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes_in_use: Option<Vec<String>>,
@@ -162,6 +167,8 @@ pub struct StopOptions {
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inactive: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dependencies: FileDependencies,
     #[serde(with = "seconds")]
     pub timeout: Option<Duration>,
 }
@@ -175,6 +182,8 @@ pub struct StartOptions {
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inactive: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dependencies: FileDependencies,
     /// Neither starts nor waits for other services that these depend on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_deps: bool,
@@ -199,6 +208,8 @@ pub struct RmOptions {
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inactive: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dependencies: FileDependencies,
     /// Stops running containers first.
     pub stop: bool,
     /// Removes anonymous volumes as well.

@@ -274,3 +274,31 @@ fn start_needs_no_dependency_that_was_removed() {
     }
     assert_eq!(run(&host, "ps -a --format {{.Names}}={{.State}}"), "p-app-1=running");
 }
+
+#[test]
+fn containers_end_in_the_order_that_the_file_has_now() {
+    let host = logging_project("");
+    for command in ["compose stop", "compose rm -fs", "down"] {
+        write_project(&host, &logging("services: {db: {SERVE db}, app: {SERVE app 0.5}}"));
+        run(&host, "up -d");
+        take_log(&host, 2);
+
+        write_project(&host, &logging(THROUGH_MIGRATION));
+        run(&host, command);
+        assert_eq!(take_log(&host, 2), "app-down db-down", "{command}");
+    }
+}
+
+#[test]
+fn start_takes_along_the_dependencies_that_the_file_has_now() {
+    let host = project("services: {a: {IDLE, depends_on: [b]}, b: {IDLE}, c: {IDLE}}");
+    run(&host, "compose create");
+
+    let healthy = "{c: {condition: service_healthy}}";
+    write_project(
+        &host,
+        &format!("services: {{a: {{IDLE, depends_on: {healthy}}}, b: {{IDLE, depends_on: [a]}}, c: {{IDLE}}}}"),
+    );
+    run(&host, "compose start a");
+    assert_eq!(["p-a-1", "p-b-1", "p-c-1"].map(|name| state(&host, name)), ["running", "created", "running"]);
+}

@@ -43,6 +43,7 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
         remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == OrphanPolicy::Remove),
         known: known.project.as_ref().map(all_services),
         inactive: known.inactive(),
+        dependencies: known.dependencies(),
         volumes_in_use: known.project.as_ref().map(|project| project.volumes.keys().cloned().collect()),
         volume_names: known.project.as_ref().map(own_volume_names),
         external_networks: known.project.as_ref().map(external_network_names).unwrap_or_default(),
@@ -166,7 +167,8 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Com
     }
     if let Some(services) = created_services(context, &known, &stop.services).await? {
         let inactive = [known.inactive(), known.orphans(context).await?].concat();
-        let options = StopOptions { services, inactive, timeout: stop.timeout.map(Duration::from_secs) };
+        let timeout = stop.timeout.map(Duration::from_secs);
+        let options = StopOptions { services, inactive, dependencies: known.dependencies(), timeout };
         change(context, args, &known.name, "stop", &options).await?;
     }
     stop_remaining(context, args, &known, stop).await?;
@@ -224,6 +226,7 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
         no_deps: false,
         services,
         inactive: left_alone,
+        dependencies: known.dependencies(),
         wait: start.wait,
         wait_timeout: start.wait_timeout.map(Duration::from_secs),
     };
@@ -272,7 +275,14 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandRe
     }
 
     let services = found.iter().map(|container| container.service().to_owned()).collect();
-    let options = RmOptions { services, inactive: known.inactive(), stop: rm.stop, volumes: rm.volumes, timeout: None };
+    let options = RmOptions {
+        services,
+        inactive: known.inactive(),
+        dependencies: known.dependencies(),
+        stop: rm.stop,
+        volumes: rm.volumes,
+        timeout: None,
+    };
     change(context, args, &known.name, "rm", &options).await
 }
 

@@ -10,7 +10,7 @@ use hoist_compose::{
 use hoist_image::Platform;
 use hoist_proto::{
     label::PRE_START_OF,
-    spec::{ProjectDetail, ServiceSpec},
+    spec::{FileDependencies, ProjectDetail, ServiceSpec},
 };
 use hoist_toolbox::suggest;
 
@@ -185,6 +185,10 @@ pub enum IgnoredFile {
 }
 
 impl ResolvedProject {
+    pub fn dependencies(&self) -> FileDependencies {
+        self.project.as_ref().map(hoist_convert::file_dependencies).unwrap_or_default()
+    }
+
     /// Returns the services whose profiles are not active. A command leaves them alone, unless it names them.
     pub fn inactive(&self) -> Vec<String> {
         self.project.iter().flat_map(|project| project.disabled_services.keys().cloned()).collect()

@@ -239,6 +239,8 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         is_orphan && !options.remove_orphans || options.services.is_empty() && options.inactive.contains(&name)
     };
     let (staying, leaving): (Vec<_>, Vec<_>) = services.into_iter().partition(stays);
+    super::file_dependencies::apply_to_end(tx, &leaving, &options.dependencies)?;
+
     // Finish an earlier `down` that was interrupted.
     let unfinished: Vec<_> = tx
         .services()

@@ -13,6 +13,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, Tables, Tx};
 use tokio::sync::mpsc;
 
+use super::file_dependencies;
 use crate::control::{
     ControlApi, ControlError, EventStream, limits,
     watch::{OperationFailure, all_gone, all_stopped},
@@ -96,6 +97,7 @@ impl ControlApi {
             .update(|tx| {
                 let mut services = chosen(tx, name, &options.services, &options.inactive)?;
                 services.retain(|service| !is_prepared(tx, service));
+                file_dependencies::apply_to_end(tx, &services, &options.dependencies)?;
                 for service in &services {
                     tx.modify::<Service>(&service.id, |service| {
                         service.spec.lifecycle = ServiceLifecycle::Stopped;
@@ -122,6 +124,9 @@ impl ControlApi {
             .inner
             .store
             .update(|tx| {
+                let recorded = chosen(tx, name, &options.services, &options.inactive)?;
+                file_dependencies::apply_to_start(tx, &recorded, &options.dependencies)?;
+
                 let mut services = chosen(tx, name, &options.services, &options.inactive)?;
                 if !options.no_deps {
                     add_dependencies(tx, &mut services);
@@ -206,6 +211,10 @@ impl ControlApi {
             .store
             .update(|tx| {
                 let services = chosen(tx, name, &options.services, &options.inactive)?;
+                if options.stop {
+                    file_dependencies::apply_to_end(tx, &services, &options.dependencies)?;
+                }
+
                 let (mut going, mut running) = (BTreeSet::new(), Vec::new());
                 for service in services {
                     let never_started =

@@ -2,6 +2,7 @@
 
 mod down;
 mod down_volumes;
+mod file_dependencies;
 mod halt;
 mod ignored;
 mod lifecycle;
