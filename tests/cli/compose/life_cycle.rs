@@ -302,3 +302,15 @@ fn start_takes_along_the_dependencies_that_the_file_has_now() {
     run(&host, "compose start a");
     assert_eq!(["p-a-1", "p-b-1", "p-c-1"].map(|name| state(&host, name)), ["running", "created", "running"]);
 }
+
+#[test]
+fn down_of_one_service_removes_orphans_if_asked_to() {
+    let host = project("services: {a: {IDLE}, b: {IDLE}, old: {IDLE}}");
+    for command in ["up -d", "compose run b true", "compose run -d --name busy b"] {
+        run(&host, command);
+    }
+
+    write_project(&host, "services: {a: {IDLE}, b: {IDLE}}");
+    run(&host, "down --remove-orphans a");
+    assert_eq!(run(&host, "ps -a --format {{.Names}}"), "busy\np-b-1");
+}

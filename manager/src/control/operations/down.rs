@@ -18,6 +18,7 @@ use crate::control::{
     ControlApi, ControlError, EventStream,
     watch::{OperationFailure, OperationProgress, ProgressWatcher, all_containers_gone, all_gone, out_of_reach},
 };
+use crate::tasks::short_name;
 use crate::{claims, deletion_orders::DeletionOrder, revisions, tasks::node_name};
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
@@ -203,6 +204,14 @@ pub(super) fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Optio
     })
 }
 
+fn name_in_file(service: &Service) -> String {
+    pre_start::owner(service).map_or(short_name(service), String::as_str).to_owned()
+}
+
+fn is_orphan(service: &Service, options: &DownOptions) -> bool {
+    options.known.as_ref().is_some_and(|known| !known.contains(&name_in_file(service)))
+}
+
 /// Marks the project's services and networks for removal, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<PendingRemovals, ControlError> {
     let mut going = PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() };
@@ -219,7 +228,11 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         options.known.as_ref().is_some_and(|known| known.contains(name))
             && tx.services().named(&hoist_convert::service_name(project, name)).is_none()
     };
-    let names: Vec<String> = options.services.iter().filter(|name| !is_absent(name)).cloned().collect();
+    let mut names: Vec<String> = options.services.iter().filter(|name| !is_absent(name)).cloned().collect();
+    if options.remove_orphans && !options.services.is_empty() {
+        let orphans = tx.services().by(RecordIndex::Project, project).filter(|service| is_orphan(service, options));
+        names.extend(orphans.map(|service| short_name(service).to_owned()));
+    }
     if names.is_empty() && !options.services.is_empty() {
         return Ok(going);
     }
@@ -231,12 +244,9 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && has_volumes) => Vec::new(),
         other => other?,
     };
-    let key =
-        |service: &Service| service.spec.compose.as_ref().map(|origin| origin.service.clone()).unwrap_or_default();
     let stays = |service: &Arc<Service>| {
-        let name = pre_start::owner(service).cloned().unwrap_or_else(|| key(service));
-        let is_orphan = options.known.as_ref().is_some_and(|known| !known.contains(&name));
-        is_orphan && !options.remove_orphans || options.services.is_empty() && options.inactive.contains(&name)
+        let is_inactive = options.services.is_empty() && options.inactive.contains(&name_in_file(service));
+        is_inactive || is_orphan(service, options) && !options.remove_orphans
     };
     let (staying, leaving): (Vec<_>, Vec<_>) = services.into_iter().partition(stays);
     super::file_dependencies::apply_to_end(tx, &leaving, &options.dependencies)?;
@@ -257,7 +267,9 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         going.unfinished.extend(tx.tasks_of(&service.id).filter_map(|task| out_of_reach(tx, task)));
         match options.images {
             Some(ImageRemoval::All) => going.images.push(service.spec.task.container.image.clone()),
-            Some(ImageRemoval::Local) if service.spec.task.container.image == format!("{project}-{}", key(service)) => {
+            Some(ImageRemoval::Local)
+                if service.spec.task.container.image == format!("{project}-{}", short_name(service)) =>
+            {
                 going.images.push(service.spec.task.container.image.clone());
             }
             _ => {}

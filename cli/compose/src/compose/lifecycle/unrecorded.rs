@@ -34,14 +34,13 @@ pub async fn remove_containers(
     known: &ResolvedProject,
     options: &DownOptions,
 ) -> Result<bool, Failure> {
-    let removes_orphans = options.remove_orphans && options.services.is_empty();
-    let mut found = match removes_orphans {
+    let mut found = match options.remove_orphans {
         true => containers::list(context, &known.name, &[], ContainerSelection::WithOneOff).await?,
         false => known.own_containers(context, &options.services, ContainerSelection::All).await?,
     };
     found.retain(|container| {
-        let is_inactive = removes_orphans && options.inactive.iter().any(|name| name == container.service());
-        container.is_one_off() || container.node.is_some() && !container.labels.contains_key(TASK) && !is_inactive
+        let is_foreign = container.node.is_some() && !container.labels.contains_key(TASK);
+        (container.is_one_off() || is_foreign) && is_selected(container, options)
     });
 
     let timeout = options.timeout.map(|timeout| timeout.as_secs().to_string());
@@ -58,6 +57,19 @@ pub async fn remove_containers(
     let remove = |container: &Container| removal(context, container, options.volumes);
     send_to_each(board, &found, ("Removing", "Removed"), remove).await?;
     Ok(!found.is_empty())
+}
+
+fn is_selected(container: &Container, options: &DownOptions) -> bool {
+    let is_in = |services: &[String]| services.iter().any(|name| name == container.service());
+    if options.services.is_empty() {
+        return container.is_one_off() || !is_in(&options.inactive);
+    }
+
+    let is_orphan = match container.is_one_off() {
+        true => !container.is_running(),
+        false => options.known.as_deref().is_some_and(|known| !is_in(known)),
+    };
+    is_orphan || is_in(&options.services)
 }
 
 /// Removes the file's networks, and optionally its volumes, that are the project's but have no record. Returns whether
