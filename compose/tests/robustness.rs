@@ -171,6 +171,16 @@ fn docker_hashes_match_those_of_docker_compose() {
     assert_eq!(&project.networks["back"].docker_hash()[..16], "5fa2ea162b2e66a9");
 }
 
+/// The expected value is from Docker Compose 2.40.3.
+#[test]
+fn compose_2_has_other_hashes_only_for_bind_mounts() {
+    let mut project = load(include_str!("docker-hashes.yaml")).unwrap();
+    project.record_docker_hashes();
+
+    assert_eq!(Vec::from_iter(project.compose_2_hashes.keys()), ["mounts"]);
+    assert_eq!(&project.compose_2_hashes["mounts"][..16], "98698b4aa58943e1");
+}
+
 #[test]
 fn config_hash_is_stable_and_detects_changes() {
     let hash = |text: &str| {

@@ -12,6 +12,8 @@ pub const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// The hash of the definition that the object was created from.
 pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
+/// The [`CONFIG_HASH`] that Docker Compose 2 expects of a container, if that differs.
+pub const COMPOSE_2_CONFIG_HASH: &str = "hoist.compose-2.config-hash";
 /// The version of Hoist that converted the definition. It is not a part of the definition.
 pub const COMPOSE_VERSION: &str = "com.docker.compose.version";
 /// The id of the image of a project's container.

@@ -26,8 +26,8 @@ use hoist_compose::model::hoist_keys::KeyError;
 use hoist_compose::model::{DockerHash, Project, Service, hoist_keys};
 use hoist_proto::{
     label::{
-        COMPOSE_VERSION, CONFIG_FILES, CONFIG_HASH, DEPENDS_ON, ENV_FILES, ONE_OFF, PROJECT, SERVICE, STACK,
-        STACK_IMAGE, WORKING_DIR,
+        COMPOSE_2_CONFIG_HASH, COMPOSE_VERSION, CONFIG_FILES, CONFIG_HASH, DEPENDS_ON, ENV_FILES, ONE_OFF, PROJECT,
+        SERVICE, STACK, STACK_IMAGE, WORKING_DIR,
     },
     spec::{
         ComposeOrigin, DependencyCondition, FileDependencies, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec,
@@ -194,6 +194,9 @@ fn one_service(
     labels.insert(PROJECT.into(), project.name.clone());
     labels.insert(SERVICE.into(), service.name.clone());
     labels.insert(CONFIG_HASH.into(), project.docker_hash(service));
+    if let Some(digest) = project.compose_2_hashes.get(&service.name) {
+        labels.insert(COMPOSE_2_CONFIG_HASH.into(), digest.clone());
+    }
     labels.insert(WORKING_DIR.into(), working_dir.clone());
     labels.insert(CONFIG_FILES.into(), config_files.join(","));
     if !inputs.env_files.is_empty() {

@@ -38,21 +38,43 @@ impl Project {
             return recorded.clone();
         }
 
-        let mut service = service.clone();
-        if service.build.is_some() && service.platform.is_none() {
-            service.platform = self.environment.get("DOCKER_DEFAULT_PLATFORM").cloned();
-        }
-        apply_docker_defaults(&mut service);
-        digest("service", &service)
+        digest("service", &self.as_docker_loads(service))
     }
 
     /// Records the services' digests, before a client adds settings that Docker Compose does not count, such as proxies.
     pub fn record_docker_hashes(&mut self) {
         self.docker_hashes.clear();
+        self.compose_2_hashes.clear();
 
-        let hashes = self.services.iter().map(|(name, service)| (name.clone(), self.docker_hash(service)));
-        self.docker_hashes = hashes.collect();
+        for (name, service) in &self.services {
+            let loaded = self.as_docker_loads(service);
+            self.docker_hashes.insert(name.clone(), digest("service", &loaded));
+            self.compose_2_hashes.extend(compose_2_digest(&loaded).map(|digest| (name.clone(), digest)));
+        }
     }
+
+    fn as_docker_loads(&self, service: &Service) -> Service {
+        let mut service = service.clone();
+        if service.build.is_some() && service.platform.is_none() {
+            service.platform = self.environment.get("DOCKER_DEFAULT_PLATFORM").cloned();
+        }
+        apply_docker_defaults(&mut service);
+        service
+    }
+}
+
+/// Compose 2 writes `create_host_path` if it is true, and Compose 5 if it is false. Returns `None` if they agree.
+fn compose_2_digest(service: &Service) -> Option<String> {
+    service.volumes.iter().find(|mount| mount.bind.is_some())?;
+
+    let mut definition = json::to_value(service).ok()?;
+    let mounts = definition.get_mut("volumes")?.as_array_mut()?;
+    for options in mounts.iter_mut().filter_map(|mount| mount.get_mut("bind")?.as_object_mut()) {
+        if options.remove("create_host_path").is_none() {
+            options.insert("create_host_path".to_owned(), Value::Bool(true));
+        }
+    }
+    Some(digest("service", &definition))
 }
 
 /// Changes a service where Docker's loader fills in other defaults than Hoist's.

@@ -57,6 +57,9 @@ pub struct Project {
     /// Set by [`Project::record_docker_hashes`]. It is sent as an extension, which older daemons ignore.
     #[serde(default, rename = "x-hoist-docker-hashes", skip_serializing_if = "Map::is_empty")]
     pub docker_hashes: Map<String>,
+    /// Likewise, the digests of Docker Compose 2 that differ from those.
+    #[serde(default, rename = "x-hoist-compose-2-hashes", skip_serializing_if = "Map::is_empty")]
+    pub compose_2_hashes: Map<String>,
     #[serde(flatten)]
     pub extensions: ExtensionFields,
 }
@@ -109,6 +112,7 @@ impl Project {
         printed.compatibility = false;
         printed.disabled_services.clear();
         printed.docker_hashes.clear();
+        printed.compose_2_hashes.clear();
         for secret in printed.secrets.values_mut() {
             secret.content = None;
         }

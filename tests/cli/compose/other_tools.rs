@@ -9,6 +9,10 @@ use crate::{
 /// Starts a container of a service with only the labels that Docker's Compose gives it. Returns its id.
 fn run_as_compose(host: &TestHost, service: &str, number: u32) -> String {
     let hash = run(host, &format!("compose config --hash {service}")).replace(&format!("{service} "), "");
+    run_with_hash(host, service, number, &hash)
+}
+
+fn run_with_hash(host: &TestHost, service: &str, number: u32, hash: &str) -> String {
     let labels = format!("project=p service={service} oneoff=False container-number={number} config-hash={hash}");
     let flags: Vec<String> = labels.split(' ').map(|label| format!("-l com.docker.compose.{label}")).collect();
     let create = format!(
@@ -153,4 +157,27 @@ fn a_service_keeps_its_data_and_its_history_when_another_compose_recreates_it() 
 
     run(&host, "compose rollback 1");
     assert_eq!(run(&host, "exec p-db-1 hostname"), "first");
+}
+
+#[test]
+fn each_compose_gets_its_own_digest_and_keeps_its_container() {
+    let host = project("services: {db: {IDLE, network_mode: none, volumes: ['.:/w:ro']}}");
+    run(&host, "up -d");
+    let socket = host.socket().display().to_string();
+    let digest_for = |agent: &str| {
+        let url = "http://localhost/containers/json";
+        let answer = host.other("curl", &["-sf", "--unix-socket", &socket, "-A", agent, url]).ok();
+        let listed: serde_json::Value = serde_json::from_str(&answer).unwrap();
+        listed[0]["Labels"]["com.docker.compose.config-hash"].as_str().unwrap().to_owned()
+    };
+
+    let of_compose_2 = digest_for("compose/v2.40.3");
+    let of_compose_5 = digest_for("compose/v5.5.1");
+    assert_eq!(run(&host, "compose config --hash db"), format!("db {of_compose_5}"));
+    assert_ne!(of_compose_2, of_compose_5);
+
+    run(&host, "down");
+    let id = run_with_hash(&host, "db", 1, &of_compose_2);
+    run(&host, "up -d");
+    assert_eq!(all_ids(&host), id);
 }

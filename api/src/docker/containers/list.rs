@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use axum::{Json, extract::State as With};
+use axum::{
+    Json,
+    extract::State as With,
+    http::{HeaderMap, header},
+};
 use hoist_engine::{Container, ContainerListOptions, ContainerStatus};
-use hoist_proto::clock::Timestamp;
+use hoist_proto::{clock::Timestamp, label};
 use regex::Regex;
 
 use crate::{
@@ -41,6 +45,7 @@ const CONTAINER_STATES: [&str; 7] = ["created", "restarting", "running", "removi
 pub async fn list(
     With(state): With<ApiState>,
     version: ApiVersion,
+    headers: HeaderMap,
     params: QueryParams,
 ) -> Result<Json<Vec<ContainerListEntry>>, ApiError> {
     let filters = params.filters()?.only(&CONTAINER_FILTERS)?;
@@ -70,7 +75,23 @@ pub async fn list(
         line.names.extend(aliases.map(|link| format!("/{}/{}", link.holder_name, link.alias)));
         lines.push(line);
     }
+
+    if is_compose_2(&headers) {
+        lines.iter_mut().for_each(show_compose_2_hash);
+    }
     Ok(Json(lines))
+}
+
+fn is_compose_2(headers: &HeaderMap) -> bool {
+    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()?.strip_prefix("compose/"));
+    version.is_some_and(|version| version.trim_start_matches('v').starts_with("2."))
+}
+
+/// With the digest of Compose 5, Compose 2 would recreate an unchanged container.
+fn show_compose_2_hash(line: &mut ContainerListEntry) {
+    if let Some(digest) = line.labels.remove(label::COMPOSE_2_CONFIG_HASH) {
+        line.labels.insert(label::CONFIG_HASH.to_owned(), digest);
+    }
 }
 
 /// Returns a container's summary with the sizes of its files, if they can be read.

@@ -74,7 +74,8 @@ fn is_up_to_date(
     let has_definition = match found.label(label::SPEC_HASH) {
         Some(own) => own == hash && found.label(label::TASK_SERVICE) == Some(there.id.as_str()),
         None => {
-            found.spec.labels.get(label::CONFIG_HASH) == wanted.labels.get(label::CONFIG_HASH)
+            let digests = [label::CONFIG_HASH, label::COMPOSE_2_CONFIG_HASH].map(|key| wanted.labels.get(key));
+            found.spec.labels.get(label::CONFIG_HASH).is_some_and(|own| digests.contains(&Some(own)))
                 // The digest does not cover `x-hoist-as-me`.
                 && (wanted.user.is_none() || found.spec.user == wanted.user)
                 && !needs_own_container(spec)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_convert::DesiredService;
 use hoist_proto::{
-    label::{COMPOSE_VERSION, CONFIG_HASH},
+    label::{COMPOSE_2_CONFIG_HASH, COMPOSE_VERSION, CONFIG_HASH},
     spec::{ComposeOrigin, ContainerSpec, SentFiles, Service, ServiceSpec, Task},
 };
 
@@ -89,6 +89,7 @@ fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String
     let [before, after] = [before, after].map(|spec| {
         let mut spec = spec.clone();
         spec.labels.remove(CONFIG_HASH);
+        spec.labels.remove(COMPOSE_2_CONFIG_HASH);
         spec.labels.remove(COMPOSE_VERSION);
         serde_json::to_value(spec).unwrap_or_default()
     });
