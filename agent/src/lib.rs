@@ -34,7 +34,7 @@ mod worker;
 pub use agent::Agent;
 pub use config::NodeConfig;
 pub use dispatchers::{Dispatchers, ManagerConnection, NoDispatcher, SingleDispatcher, connection};
-pub use engine::{AgentConfig, ImageNodes, NoImageNodes, status_of_container};
+pub use engine::{AgentConfig, ImageNodes, NoImageNodes, standalone_network_spec, status_of_container};
 pub use identity::{IdentityError, forget_cluster, forget_former_ids, node_id, set_node_id};
 pub use machine::Machine;
 pub use overlay::NetworkChanges;

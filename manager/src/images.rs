@@ -6,8 +6,8 @@ use std::{future::Future, pin::Pin, time::Duration};
 use hoist_proto::{
     id::NodeId,
     spec::{
-        ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind, TaskImage,
-        TaskStatus, VolumeSpec,
+        ClusterNetwork, ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind,
+        TaskImage, TaskStatus, VolumeSpec,
     },
 };
 use tokio::sync::mpsc::Sender;
@@ -24,7 +24,14 @@ pub struct RequiredImage<'a> {
     pub credentials: Option<&'a str>,
 }
 
-/// A container on this machine, whoever has created it.
+/// A directory of an image, from which a volume gets its first files.
+#[derive(Debug, Clone, Copy)]
+pub struct VolumeSource<'a> {
+    pub image: &'a str,
+    pub path: &'a str,
+}
+
+/// A container on this machine, no matter which tool has created it.
 #[derive(Debug, Clone)]
 pub struct FoundContainer {
     pub id: String,
@@ -150,6 +157,25 @@ pub trait ImageSource: Send + Sync + 'static {
     fn volume(&self, name: &str) -> Option<VolumeSpec> {
         let _ = name;
         None
+    }
+
+    /// Creates a volume unless it exists, and fills it from the first of the `sources` that has files. The error is for users.
+    fn create_volume<'a>(
+        &'a self,
+        volume: &'a VolumeSpec,
+        sources: &'a [VolumeSource<'a>],
+    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>> {
+        let _ = (volume, sources);
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Creates a network on a machine that is in no cluster. The error is for users.
+    fn create_network<'a>(
+        &'a self,
+        network: &'a ClusterNetwork,
+    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>> {
+        let _ = network;
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// Removes an image by name, if nothing uses it (`down --rmi`); returns whether it was removed.

@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use change::{SwarmInitOptions, SwarmJoinOptions};
 pub use error::MemberError;
-pub use hoist_agent::status_of_container;
+pub use hoist_agent::{standalone_network_spec, status_of_container};
 pub use images::ImageLookupResponse;
 pub use node_api::{NodeApi, NodeApiAccess};
 pub use restore::SnapshotRestoreOptions;

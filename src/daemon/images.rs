@@ -9,13 +9,17 @@ use std::{
 
 use hoist_engine::{ContainerListOptions, Engine};
 use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullOptions, Reference};
-use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage};
+use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage, VolumeSource};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label::PROJECT,
-    spec::{ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, ResourceKind, TaskImage},
+    spec::{
+        ClusterNetwork, ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, ResourceKind, TaskImage,
+        VolumeSpec,
+    },
 };
+use hoist_toolbox::{blocking, chain};
 use tokio::sync::mpsc::Sender;
 
 use hoist_api::{ApiState, auth, error::ApiError, stream::progress::ProgressQueue, used_by};
@@ -211,13 +215,42 @@ impl ImageSource for LocalImages {
         })
     }
 
-    fn volume(&self, name: &str) -> Option<hoist_proto::spec::VolumeSpec> {
+    fn volume(&self, name: &str) -> Option<VolumeSpec> {
         let volume = self.engine.volumes().inspect(name).ok()?;
-        Some(hoist_proto::spec::VolumeSpec {
+        Some(VolumeSpec {
             name: volume.name,
             driver: volume.driver,
             driver_options: volume.options,
             labels: volume.labels,
+        })
+    }
+
+    fn create_volume<'a>(
+        &'a self,
+        volume: &'a VolumeSpec,
+        sources: &'a [VolumeSource<'a>],
+    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>> {
+        Box::pin(async move {
+            let volumes = self.engine.volumes().clone();
+            let spec = volume.clone();
+            let created = blocking(move || volumes.ensure(spec)).await.map_err(|error| chain(&error))?;
+
+            // One with options is only mounted while a container runs.
+            for source in sources.iter().filter(|_| created.options.is_empty()) {
+                let filled = self.engine.fill_volume_from_image(&volume.name, source.image, source.path).await;
+                filled.map_err(|error| error.message())?;
+            }
+            Ok(())
+        })
+    }
+
+    fn create_network<'a>(
+        &'a self,
+        network: &'a ClusterNetwork,
+    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>> {
+        Box::pin(async move {
+            let spec = hoist_cluster::standalone_network_spec(network);
+            self.engine.networks().create(spec).await.map(drop).map_err(|error| chain(&error))
         })
     }
 

@@ -272,6 +272,15 @@ impl Engine {
         self.inner.fill_volumes(name).await
     }
 
+    /// Gives an empty volume without driver options the files and permissions that an image has at `target`, if any.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be copied; the volume then stays empty.
+    #[hoist_toolbox::boxed]
+    pub async fn fill_volume_from_image(&self, volume: &str, image: &str, target: &str) -> Result<()> {
+        self.inner.fill_volume_from_image(volume, image, target).await
+    }
+
     /// Starts a container; returns when its command is running.
     ///
     /// # Errors

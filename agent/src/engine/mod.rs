@@ -75,6 +75,7 @@ use attach::NetworkAttachments;
 use device_usage::UsageByTask;
 pub use images::{ImageNodes, NoImageNodes};
 use resources::NodeResources;
+pub use resources::standalone_network_spec;
 use routes::NodeRoutes;
 use secrets::SealedFile;
 pub use start::AgentConfig;

@@ -319,6 +319,11 @@ fn overlay(record: &ClusterNetwork, data_path: Option<IpAddr>) -> Option<Overlay
     Some(Overlay { vni: allocation.vni, port: allocation.port, local, mesh: record.spec.ingress })
 }
 
+/// Returns the definition with which a machine that is in no cluster creates a network.
+pub fn standalone_network_spec(record: &ClusterNetwork) -> NetworkSpec {
+    network_spec(record, false)
+}
+
 /// Returns the definition of a network as this node creates it; `overlay` is true if it spans nodes.
 fn network_spec(record: &ClusterNetwork, overlay: bool) -> NetworkSpec {
     let mut spec = record.spec.clone();

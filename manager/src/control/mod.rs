@@ -49,7 +49,7 @@ pub use limits::MAX_CLUSTER_TASKS;
 pub use services::{RegistryAuthFrom, ServiceChange};
 
 pub use crate::{
-    images::{FoundContainer, ImageSource, NoImages, RequiredImage},
+    images::{FoundContainer, ImageSource, NoImages, RequiredImage, VolumeSource},
     jobs::MAX_TASKS_PER_JOB,
 };
 

@@ -28,6 +28,7 @@ use super::{ControlError, FoundContainer, data_notices};
 use crate::{marks::OUTDATED_SPEC_HASH, placement, routes, tasks};
 
 pub(crate) use revision::plan as plan_rollback;
+pub(crate) use volumes::is_template;
 
 /// The writes of a plan, in the order in which they are made.
 #[derive(Debug, Default)]

@@ -400,3 +400,36 @@ fn projects_stay_when_the_last_manager_leaves() {
     let restore = format!("echo {key} | {HOIST} swarm snapshot restore --advertise-addr 127.0.0.1 snapshot");
     host.other("sh", &["-c", &restore]).ok();
 }
+
+#[test]
+fn a_shared_volume_has_its_images_files_before_any_service_writes_to_it() {
+    let host = project(
+        r#"services:
+  init:
+    build: {dockerfile_inline: "FROM busybox\nRUN mkdir /out && chown 1000 /out"}
+    user: "1000"
+    command: touch /out/written
+    volumes: [data:/out]
+  web:
+    build: {dockerfile_inline: "FROM busybox\nRUN mkdir /site && touch /site/built"}
+    command: "true"
+    volumes: [data:/site]
+    depends_on: {init: {condition: service_completed_successfully}}
+volumes: {data: }"#,
+    );
+    for _ in 0..2 {
+        run(&host, "up -d");
+        assert_eq!(run(&host, "run --rm -v p_data:/d busybox ls /d"), "built\nwritten");
+        run(&host, "down");
+        run(&host, "volume rm p_data");
+    }
+}
+
+#[test]
+fn a_service_without_replicas_gets_its_network_and_volume() {
+    let host = project("services: {a: {IDLE, scale: 0, volumes: [data:/d]}}\nvolumes: {data: }");
+    for command in ["up -d", "volume inspect p_data", "run --rm --network p_default busybox true", "down -v"] {
+        run(&host, command);
+    }
+    assert_eq!(run(&host, "volume ls -q") + &run(&host, "network ls -q -f name=p_"), "");
+}

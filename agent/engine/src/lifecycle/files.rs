@@ -1,17 +1,11 @@
-//! Files that the engine puts into containers: host names and the first contents of a volume.
+//! The files with host names that the engine puts into containers.
 
-use std::collections::HashMap;
 use std::io::Read;
 use std::net::IpAddr;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use hoist_network::{Endpoint, files};
-use hoist_proto::spec::{Mount, NetworkMode};
-use hoist_toolbox::blocking;
-use hoist_volume::{DirectoryPermissions, InitialVolumeCopy};
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use hoist_proto::spec::NetworkMode;
 
 use super::network;
 use crate::container::ContainerHandle;
@@ -144,108 +138,10 @@ fn without_loopback_names(hosts: &str, names: &[&str]) -> String {
     hosts.lines().map(line).collect()
 }
 
-/// Copies the image's contents at a mount's target into its empty volume.
-pub(super) async fn populate(
-    engine: &EngineInner,
-    record: &ContainerRecord,
-    mount: &Mount,
-    first: InitialVolumeCopy,
-) -> Result<()> {
-    let target = mount.target.as_str();
-    let root = engine.options.images.mount(record.id.as_str(), false).await?;
-    let is_temporary = record.spec.auto_remove
-        && record.mounts.iter().any(|planned| planned.anonymous && planned.mount.target == target);
-    let (target, volume) = (target.to_owned(), first.destination().to_owned());
-    let volumes = engine.options.volumes.clone();
-    let name = mount.source.clone().unwrap_or_default();
-    let subpath = mount.subpath.clone();
-
-    let copy = move || -> std::io::Result<()> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let dir = rustix::fs::openat2(&root, target.as_str(), flags, Mode::empty(), ResolveFlags::IN_ROOT)?;
-        // The mount is not attached anywhere, so only a path through the descriptor reaches it.
-        let from = PathBuf::from(format!("/proc/self/fd/{}/.", dir.as_raw_fd()));
-        let meta = fs_err::metadata(&from)?;
-
-        let permissions = DirectoryPermissions { subpath, uid: meta.uid(), gid: meta.gid(), mode: meta.mode() };
-        let has_new_permissions = volumes.note_permissions(&name, permissions);
-        let has_files = fs_err::read_dir(&from)?.next().is_some();
-        if !has_files && !has_new_permissions {
-            return Ok(());
-        }
-
-        if has_files {
-            copy_dir(&from, first.stage()?, &mut HashMap::new())?;
-            // The owner must be right even if the daemon dies after the commit, which changes the times again.
-            copy_metadata(&from, &volume, &meta)?;
-            first.commit(!is_temporary)?;
-        }
-        copy_metadata(&from, &volume, &meta)
-    };
-    Ok(blocking(copy).await?)
-}
-
 /// Parses the address of an additional line of `/etc/hosts`.
 pub(super) fn parse_extra_host(name: &str, address: &str) -> Result<IpAddr> {
     let plain = address.trim_start_matches('[').trim_end_matches(']');
     plain
         .parse()
         .map_err(|_| EngineError::InvalidParameter(format!("invalid IP address in add-host: {address:?} of {name:?}")))
-}
-
-/// `linked` has the copy of each file with several names, by device and inode.
-fn copy_dir(from: &Path, to: &Path, linked: &mut HashMap<(u64, u64), PathBuf>) -> std::io::Result<()> {
-    for entry in fs_err::read_dir(from)? {
-        let entry = entry?;
-        let (source, dest) = (entry.path(), to.join(entry.file_name()));
-        let meta = fs_err::symlink_metadata(&source)?;
-        let kind = meta.file_type();
-        if kind.is_dir() {
-            fs_err::create_dir(&dest)?;
-            copy_dir(&source, &dest, linked)?;
-        } else if kind.is_symlink() {
-            fs_err::os::unix::fs::symlink(fs_err::read_link(&source)?, &dest)?;
-        } else if kind.is_file() {
-            let inode = (meta.dev(), meta.ino());
-            // The volume's file system may have no hard links; a second copy will do.
-            if linked.get(&inode).is_some_and(|first| fs_err::hard_link(first, &dest).is_ok()) {
-                continue;
-            }
-            fs_err::copy(&source, &dest)?;
-            if meta.nlink() > 1 {
-                linked.insert(inode, dest.clone());
-            }
-        } else if kind.is_char_device() || kind.is_block_device() || kind.is_fifo() {
-            let kind = rustix::fs::FileType::from_raw_mode(meta.mode());
-            rustix::fs::mknodat(rustix::fs::CWD, &dest, kind, Mode::from_raw_mode(meta.mode()), meta.rdev())?;
-        } else {
-            continue;
-        }
-        copy_metadata(&source, &dest, &meta)?;
-    }
-    Ok(())
-}
-
-/// Copies the owner, mode, extended attributes and times of `source` to `dest`.
-fn copy_metadata(source: &Path, dest: &Path, meta: &std::fs::Metadata) -> std::io::Result<()> {
-    use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
-    fs_err::os::unix::fs::lchown(dest, Some(meta.uid()), Some(meta.gid()))?;
-    if !meta.is_symlink() {
-        fs_err::set_permissions(dest, meta.permissions())?;
-    }
-    let mut names = vec![0; 64 << 10];
-    let length = rustix::fs::llistxattr(source, names.as_mut_slice()).unwrap_or(0);
-    for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
-        let mut value = vec![0; 64 << 10];
-        if let Ok(length) = rustix::fs::lgetxattr(source, name, value.as_mut_slice()) {
-            // The volume's file system may not support the attribute; the copy is still usable.
-            let _ = rustix::fs::lsetxattr(dest, name, &value[..length], XattrFlags::empty());
-        }
-    }
-    let time = |seconds, nanos| Timespec { tv_sec: seconds, tv_nsec: nanos };
-    let times = Timestamps {
-        last_access: time(meta.atime(), meta.atime_nsec()),
-        last_modification: time(meta.mtime(), meta.mtime_nsec()),
-    };
-    Ok(rustix::fs::utimensat(CWD, dest, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }

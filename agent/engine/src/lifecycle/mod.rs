@@ -8,6 +8,7 @@ mod devices;
 mod durability;
 mod end;
 mod files;
+mod first_contents;
 mod job;
 mod labels;
 pub(crate) mod mounts;

@@ -258,7 +258,7 @@ impl SourceContext<'_> {
                 // An earlier start may have created the mount point, whose owner and mode must not become the volume's.
                 let has_source = || root.is_dir(&target) && (!has_run || is_tmpfs() && image.is_dir(&target));
                 if let Some(first) = first.filter(|_| !mount.no_copy && has_source()) {
-                    super::files::populate(engine, record, mount, first).await?;
+                    super::first_contents::populate(engine, record, mount, first).await?;
                 }
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
                     path = hoist_volume::subpath(&path, sub)?;

@@ -70,7 +70,7 @@ impl EngineInner {
             if image.is_dir(&mount.target)
                 && let Some(first) = blocking(move || store.first_copy(&volume, None)).await?
             {
-                super::files::populate(self, &record, mount, first).await?;
+                super::first_contents::populate(self, &record, mount, first).await?;
             }
         }
         Ok(())

@@ -9,6 +9,7 @@ mod lifecycle;
 mod one_machine;
 mod outdated_volumes;
 mod prepare;
+mod resources;
 mod rollback;
 mod up;
 

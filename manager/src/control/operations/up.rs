@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures_util::FutureExt;
 use hoist_proto::{
     id::ServiceId,
     spec::{
@@ -93,6 +94,9 @@ impl ControlApi {
         if prepared.options.remove_orphans {
             self.remove_displaced(&self.preview(&prepared)?, events).await?;
         }
+        let filling = self.fill_shared_volumes(&prepared, events).map(Ok::<(), OperationFailure>);
+        self.unless_interrupted(events, filling).await?;
+
         let mut watcher = self.watcher(events);
         let here = |id: &String| TaskImage { id: id.clone(), node: self.inner.node.clone() };
         let images = prepared.known.images.iter().map(|(name, id)| (name.clone(), here(id))).collect();
@@ -119,7 +123,10 @@ impl ControlApi {
             .await?;
 
         let services = planned.services.clone();
-        self.follow_plan(watcher, planned, &prepared.options, events).await?;
+        let outcome = self.follow_plan(watcher, planned, &prepared.options, events).await;
+        self.create_unused_resources(&prepared, events).await;
+        outcome?;
+
         if prepared.options.no_start {
             // A service that was held while it got more containers goes on with those that run.
             self.adopt_containers(name).await?;

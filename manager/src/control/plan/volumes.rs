@@ -17,7 +17,7 @@ use super::ProjectPlanner;
 use crate::{control::ControlError, protocol_version};
 
 /// Returns whether the volume's name is a template, which gives each task a separate volume.
-fn is_template(name: &str) -> bool {
+pub(crate) fn is_template(name: &str) -> bool {
     name.contains("{{")
 }
 
