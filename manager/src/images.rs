@@ -159,6 +159,12 @@ pub trait ImageSource: Send + Sync + 'static {
         None
     }
 
+    /// Checks that this machine could use a new volume of this definition. The error is for users.
+    fn check_volume(&self, volume: VolumeSpec) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+        let _ = volume;
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Creates a volume unless it exists, and fills it from the first of the `sources` that has files. The error is for users.
     fn create_volume<'a>(
         &'a self,

@@ -20,6 +20,7 @@ use hoist_proto::{
     },
 };
 use hoist_toolbox::{blocking, chain};
+use hoist_volume::VolumeStore;
 use tokio::sync::mpsc::Sender;
 
 use hoist_api::{ApiState, auth, error::ApiError, stream::progress::ProgressQueue, used_by};
@@ -223,6 +224,10 @@ impl ImageSource for LocalImages {
             driver_options: volume.options,
             labels: volume.labels,
         })
+    }
+
+    fn check_volume(&self, volume: VolumeSpec) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+        Box::pin(blocking(move || VolumeStore::check_definition(&volume).map_err(|error| chain(&error))))
     }
 
     fn create_volume<'a>(

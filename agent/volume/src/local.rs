@@ -31,6 +31,17 @@ pub(crate) fn validate(options: &BTreeMap<String, String>) -> Result<(), Error> 
     Ok(())
 }
 
+/// Checks that the directory exists which the options bind, if any.
+pub(crate) fn check_bound_directory(options: &BTreeMap<String, String>) -> Result<(), Error> {
+    let (flags, ..) = parse(options.get("o").map_or("", String::as_str));
+    match options.get("device") {
+        Some(device) if flags.contains(MsFlags::MS_BIND) && !Path::new(device).is_dir() => {
+            Err(Error::Invalid(format!("its device {device} is not a directory; create it, or correct the path")))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Mounts the file system that the options describe at `target`, if there is one and it is not mounted yet.
 pub(crate) fn mount(name: &str, options: &BTreeMap<String, String>, target: &Path) -> Result<(), Error> {
     let (Some(kind), Some(device)) = (options.get("type"), options.get("device")) else { return Ok(()) };

@@ -136,6 +136,16 @@ impl VolumeStore {
         self.inner.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Checks a definition as far as that is possible without creating and mounting the volume.
+    ///
+    /// # Errors
+    /// Fails if the spec is invalid, or binds a directory that does not exist.
+    pub fn check_definition(spec: &VolumeSpec) -> Result<(), Error> {
+        check_driver(spec)?;
+        check_settings(&spec.labels, &spec.driver_options)?;
+        local::check_bound_directory(&spec.driver_options)
+    }
+
     /// Like [`Self::create`], for a volume that is needed but was not asked for: it never stands in for a claimed one.
     ///
     /// # Errors
@@ -150,10 +160,7 @@ impl VolumeStore {
     /// # Errors
     /// Fails if the spec is invalid; [`Error::Exists`] if the existing volume has other options.
     pub fn create(&self, spec: VolumeSpec) -> Result<Volume, Error> {
-        if !matches!(spec.driver.as_str(), "" | "local") {
-            return Err(Error::NoDriver(spec.driver));
-        }
-        local::validate(&spec.driver_options)?;
+        check_driver(&spec)?;
         let anonymous = spec.name.is_empty();
         // Services must go on mounting a volume that an earlier release has accepted.
         if self.inspect(&spec.name).is_err() {
@@ -356,6 +363,13 @@ impl VolumeEntry {
     fn seen(&self) -> Volume {
         Volume { users: self.users.iter().cloned().collect(), ..self.volume.clone() }
     }
+}
+
+fn check_driver(spec: &VolumeSpec) -> Result<(), Error> {
+    if !matches!(spec.driver.as_str(), "" | "local") {
+        return Err(Error::NoDriver(spec.driver.clone()));
+    }
+    local::validate(&spec.driver_options)
 }
 
 /// Resolves a path inside `root`; symbolic links cannot lead out of it.

@@ -300,10 +300,11 @@ fn up_with_yes_recreates_a_volume_whose_options_changed() {
     run(&host, "up -d -y");
 
     for (before, directory) in [("plain", "one"), ("one", "two")] {
-        host.write(&format!("{directory}/{directory}"), "");
         let device = host.path().join(directory);
         write_project(&host, &file(&format!("{{driver_opts: {{type: none, o: bind, device: {device:?}}}}}")));
+        assert!(host.hoist(&["up", "-d", "-y"]).fails(1).contains("nothing was changed"));
 
+        host.write(&format!("{directory}/{directory}"), "");
         assert!(host.hoist(&["up", "-d"]).stderr.contains("up -y"));
         assert_eq!(run(&host, "exec p-a-1 ls /d"), before);
         run(&host, "up -d -y");

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use hoist_proto::spec::{DownOptions, ProjectEvent, UpRequest};
+use hoist_convert::DesiredProject;
+use hoist_proto::{
+    id::VolumeId,
+    spec::{DownOptions, ProjectEvent, UpRequest},
+};
 use tokio::sync::mpsc;
 
 use super::down::PendingRemovals;
@@ -29,6 +33,9 @@ impl ControlApi {
         // A missing image or an invalid setting must be noticed while the containers still run.
         self.unless_interrupted(events, self.fetch(&mut prepared, events)).await?;
         let outdated = self.preview(&prepared)?.outdated_volumes;
+        for volume in outdated.keys() {
+            self.check_new_definition(volume, &prepared.desired).await?;
+        }
         if events.is_closed() {
             return Err(OperationFailure("the command was interrupted".into()));
         }
@@ -50,5 +57,21 @@ impl ControlApi {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
         Ok(request)
+    }
+
+    async fn check_new_definition(&self, id: &VolumeId, desired: &DesiredProject) -> Result<(), OperationFailure> {
+        let wanted = self.inner.store.view(|tables| {
+            // Another node may have what this one lacks.
+            let there = tables.volumes().get(id).filter(|_| tables.nodes().len() < 2)?;
+            desired.volumes.iter().find(|wanted| !wanted.external && wanted.spec.name == there.spec.name)
+        });
+        let Some(wanted) = wanted else { return Ok(()) };
+
+        self.inner.images.check_volume(wanted.spec.clone()).await.map_err(|why| {
+            OperationFailure(format!(
+                "nothing was changed, because volume {} cannot be recreated: {why}",
+                wanted.spec.name
+            ))
+        })
     }
 }
