@@ -225,6 +225,8 @@ impl TaskPool {
                 tokio::time::sleep(RECONNECT_DELAY).await;
             }
         }
-        Err(SendError::Unavailable(why.unwrap_or_else(|| "no task has become ready within 30 seconds".into())))
+
+        let why = why.unwrap_or_else(|| format!("no task has become ready within {} seconds", wait.as_secs_f32()));
+        Err(SendError::Unavailable(why))
     }
 }

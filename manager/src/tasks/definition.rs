@@ -97,5 +97,7 @@ pub(crate) fn missing_record(tables: &Tables, spec: &TaskSpec) -> Option<String>
         return Some(format!("network {name}"));
     }
     let volume = spec.volumes.iter().find(|id| tables.volumes().get(id).is_none())?;
-    Some(format!("volume {}", volume.short()))
+    let is_gone = |name: &&str| tables.volumes().named(name).is_none_or(|there| !spec.volumes.contains(&there.id));
+    let name = spec.container.mounts.iter().filter_map(|mount| mount.named_volume()).find(is_gone);
+    Some(format!("volume {}", name.unwrap_or(volume.short())))
 }
