@@ -67,3 +67,67 @@ fn ignored_settings_warn_the_user_of_each_command() {
     host.write("compose.yaml", &PROJECT.replace("keep-id", "auto"));
     assert!(host.hoist(&["up", "-d"]).fails(1).contains("userns_mode"));
 }
+
+const WITH_MISTAKES: &str = r#"
+name: lax
+services:
+  app:
+    image: busybox
+    command: sleep 600
+    init: true
+    restart: none
+    labels: {com.docker.compose.project: other}
+    expose: ["8080:80", 53/UDP]
+    cpus: 0
+    tmpfs: ["/share:size=10%"]
+    sysctls: [net/core/somaxconn=77]
+    volumes: [{type: volume, target: /data, bind: {propagation: rshared}}]
+    secrets: [{source: key, uid: www}]
+    develop: {watch: [{action: rebuild, path: .}]}
+    deploy:
+      mode: replica
+      endpoint_mode: host
+      placement: {constraints: [node.role = manager]}
+      rollback_config: {failure_action: rollback}
+      resources: {limits: {cpus: "1"}}
+  trainer:
+    image: busybox
+    runtime: io.containerd.runc.v2
+    deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: SSD, value: 1}}]}}}
+secrets: {key: {file: key}}
+networks: {default: {name: outer, external: true, driver: overlay}}
+"#;
+
+#[test]
+fn mistakes_that_docker_compose_overlooks_stop_only_a_cluster() {
+    let host = TestHost::new();
+    host.busybox();
+    host.hoist(&["network", "create", "outer"]).ok();
+    host.other("install", &["-m", "600", "/dev/null", "key"]).ok();
+    host.write("compose.yaml", WITH_MISTAKES);
+
+    let warnings = [
+        "is reserved for Compose",
+        "in expose is ignored",
+        "\"bind\" are ignored",
+        "owner \"www\"",
+        "needs \"build\"",
+        "deploy.mode is ignored",
+        "endpoint_mode is ignored",
+        "deploy.placement is ignored",
+        "failure_action is ignored",
+        "SSD is ignored",
+        "\"driver\" is ignored",
+    ];
+    assert_warns(&host.hoist(&["up", "-d"]), &warnings);
+    let script = "cat /proc/sys/net/core/somaxconn; stat -c %a /run/secrets/key";
+    for command in ["exec", "run"] {
+        assert_eq!(host.hoist(&["compose", command, "app", "sh", "-c", script]).ok(), "77\n600\n");
+    }
+
+    host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
+    let refusal = host.hoist(&["up", "-d"]).fails(1);
+    for mistake in ["invalid deploy.mode", "invalid deploy.endpoint_mode", "invalid deploy.rollback", "= manager"] {
+        assert!(refusal.contains(mistake), "{refusal}");
+    }
+}

@@ -13,6 +13,7 @@ use crate::{EngineError, Result};
 const BUILTIN_RUNTIME: &str = "hoist";
 /// The name of Docker's default runtime; it means Hoist's own where no such program is installed.
 const DOCKER_DEFAULT_RUNTIME: &str = "runc";
+const CONTAINERD_DEFAULT_RUNTIME: &str = "io.containerd.runc.v2";
 /// The name of NVIDIA's runtime, with which its guides start containers that use GPUs. It usually means Hoist's own,
 /// which provides the GPUs that the image's variables request (`lifecycle/devices.rs`).
 pub(crate) const NVIDIA_RUNTIME: &str = "nvidia";
@@ -91,6 +92,9 @@ impl OciRuntimes {
             return Ok(None);
         }
         let known = self.others.get(name).cloned();
+        if name == CONTAINERD_DEFAULT_RUNTIME && known.is_none() {
+            return self.find(DOCKER_DEFAULT_RUNTIME);
+        }
         if name == NVIDIA_RUNTIME && known.as_ref().is_none_or(|other| find_executable(&other.path).is_none()) {
             // Settings that were written for Docker may name NVIDIA's program, which is not needed here.
             return Ok(None);

@@ -48,7 +48,7 @@ pub(super) fn container(
         network_mode: network::mode(project, service, problems),
         networks: network::attachments(project, service, problems),
         ports: network::ports(service, problems),
-        expose: service.expose.clone(),
+        expose: service.expose.iter().filter_map(|port| port.rsplit(':').next()).map(str::to_ascii_lowercase).collect(),
         publish_all: false,
         dns: service.dns.clone(),
         dns_search: service.dns_search.clone(),

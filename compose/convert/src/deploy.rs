@@ -37,7 +37,7 @@ pub(super) fn mode(service: &Service, replicas: u32, problems: &mut ConversionEr
                 &service.name,
                 format!("invalid deploy.mode {other:?}: expected replicated, global, replicated-job or global-job"),
             );
-            ServiceMode::default()
+            ServiceMode::Replicated { replicas }
         }
     }
 }
@@ -77,14 +77,17 @@ pub(super) fn restart(service: &Service, problems: &mut ConversionErrors) -> Opt
     })
 }
 
-pub(super) fn placement(service: &Service, problems: &mut ConversionErrors) -> Placement {
-    let Some(deploy) = &service.deploy else { return Placement::default() };
-    let placement = &deploy.placement;
-    for text in &placement.constraints {
+pub(super) fn check_constraints(service: &Service, problems: &mut ConversionErrors) {
+    for text in service.deploy.iter().flat_map(|deploy| &deploy.placement.constraints) {
         if let Err(error) = text.parse::<Constraint>() {
             problems.add(&service.name, format!("deploy.{error}"));
         }
     }
+}
+
+pub(super) fn placement(service: &Service, problems: &mut ConversionErrors) -> Placement {
+    let Some(deploy) = &service.deploy else { return Placement::default() };
+    let placement = &deploy.placement;
     let labels = super::pairs::pairs(&deploy.labels);
     if let Err(why) = RebalancePolicy::of_labels(&labels) {
         problems.add(&service.name, format!("deploy.labels: {why}"));
@@ -108,6 +111,15 @@ pub(super) fn placement(service: &Service, problems: &mut ConversionErrors) -> P
     }
 }
 
+pub(super) fn rollback(service: &Service, problems: &mut ConversionErrors) -> Option<UpdateConfig> {
+    let mut config = update(service, |deploy| deploy.rollback_config.as_ref(), problems)?;
+    if config.failure_action == FailureAction::Rollback {
+        problems.add(&service.name, "invalid deploy.rollback_config.failure_action: expected pause or continue");
+        config.failure_action = FailureAction::Pause;
+    }
+    Some(config)
+}
+
 pub(super) fn update(
     service: &Service,
     part: impl Fn(&Deploy) -> Option<&model::UpdateConfig>,
@@ -122,7 +134,7 @@ pub(super) fn update(
         Some(other) => {
             problems.add(
                 &service.name,
-                format!("invalid deploy.update_config.failure_action {other:?}: expected pause, continue or rollback"),
+                format!("invalid failure_action {other:?} in deploy: expected pause, continue or rollback"),
             );
             FailureAction::Pause
         }

@@ -118,6 +118,8 @@ pub struct ConversionInputs {
     pub legacy_defaults: bool,
     /// The files of `--env-file`.
     pub env_files: Vec<String>,
+    /// Whether no cluster will see the result, so that mistakes in the rules for one do not matter.
+    pub is_standalone: bool,
 }
 
 /// Collects all errors.
@@ -182,7 +184,8 @@ fn one_service(
 ) -> DesiredService {
     let mut container = container::container(project, service, inputs, problems);
     let replicas = u32::try_from(service.replicas()).unwrap_or(u32::MAX);
-    let mode = deploy::mode(service, replicas, problems);
+    let in_cluster = &mut ConversionErrors::default();
+    let mode = deploy::mode(service, replicas, in_cluster);
     if service.container_name.is_some() && replicas > 1 {
         problems.add(&service.name, format!("container_name allows only one container, but {replicas} are requested"));
     }
@@ -231,15 +234,20 @@ fn one_service(
         mode,
         task,
         depends_on,
-        update: deploy::update(service, |deploy| deploy.update_config.as_ref(), problems),
-        rollback: deploy::update(service, |deploy| deploy.rollback_config.as_ref(), problems),
-        endpoint_mode: deploy::endpoint_mode(service, problems),
+        update: deploy::update(service, |deploy| deploy.update_config.as_ref(), in_cluster),
+        rollback: deploy::rollback(service, in_cluster),
+        endpoint_mode: deploy::endpoint_mode(service, in_cluster),
         follow: problems.read_key(service, hoist_keys::UPDATE, |value| hoist_keys::follow(value, pulled)).map(Box::new),
         autoscale: scaling.policy,
         sleep_after: scaling.idle,
         routes: routes::routes(service, problems),
         ..ServiceSpec::default()
     };
+
+    deploy::check_constraints(service, in_cluster);
+    if !inputs.is_standalone {
+        problems.0.append(&mut in_cluster.0);
+    }
     if scaling.counts_requests() && spec.all_routes().is_ok_and(|routes| routes.is_empty()) {
         problems
             .add(&service.name, "idle and requests of x-hoist-scale need an x-hoist-route, which counts the requests");

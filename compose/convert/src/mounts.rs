@@ -114,7 +114,8 @@ fn tmpfs(service: &Service, text: &str, problems: &mut ConversionErrors) -> Opti
     let mut mount = Mount { kind: MountKind::Tmpfs, target: target.to_owned(), ..Mount::default() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
-            Some(("size", size)) => match hoist_proto::unit::parse_bytes(size) {
+            // The kernel works out a share of the memory.
+            Some(("size", size)) if !size.ends_with('%') => match hoist_proto::unit::parse_bytes(size) {
                 Ok(size) => mount.tmpfs_size = Some(size),
                 Err(error) => problems.add(&service.name, format!("tmpfs {text:?}: {error}")),
             },
@@ -162,21 +163,18 @@ pub(super) fn files(
                 problems.add(&service.name, format!("{kind} {:?} is not defined", mount.source));
                 continue;
             }
-            let mut number = |what: &str, text: &Option<String>| match text.as_deref().map(str::parse) {
-                None => 0,
-                Some(Ok(id)) => id,
-                Some(Err(_)) => {
-                    let text = text.as_deref().unwrap_or_default();
-                    problems.add(&service.name, format!("{kind} {:?}: {what} {text:?} is not a number", mount.source));
-                    0
-                }
-            };
-            let (uid, gid) = (number("uid", &mount.uid), number("gid", &mount.gid));
+
+            let number = |text: &String| text.parse::<u32>().ok();
+            let uid = mount.uid.as_ref().and_then(number);
+            let gid = mount.gid.as_ref().and_then(number);
+            let as_text = |id: u32| id.to_string();
+            let mount = &model::FileMount { uid: uid.map(as_text), gid: gid.map(as_text), ..mount.clone() };
+
             let mut file = FileMount {
                 source: mount.source.clone(),
                 target: target(mount, secret),
-                uid,
-                gid,
+                uid: uid.unwrap_or(0),
+                gid: gid.unwrap_or(0),
                 mode: mount.mode.map(|mode| mode.0),
                 secret,
                 content: FileContent::Stored(format!("{kind}:{}", mount.source)),

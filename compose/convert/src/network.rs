@@ -45,6 +45,9 @@ pub(super) fn network(
     network: &model::Network,
     problems: &mut ConversionErrors,
 ) -> DesiredResource<NetworkSpec> {
+    let only_name = model::Network { name: network.name.clone(), external: true, ..model::Network::default() };
+    let network = if network.external { &only_name } else { network };
+
     let mut address = |text: &Option<String>, what: &str| {
         let text = text.as_deref()?;
         let parsed = text.parse().ok();

@@ -62,7 +62,7 @@ pub fn one_off_with(
         .collect::<BTreeMap<_, _>>();
     // Assume that all built images exist; the engine reports those that do not.
     let built = project.services.values().map(|service| project.image_of(service)).collect();
-    let desired = convert(&project, &names, &ConversionInputs { files, built, ..inputs })?;
+    let desired = convert(&project, &names, &ConversionInputs { files, built, is_standalone: true, ..inputs })?;
     let bytes: BTreeMap<&str, (&[u8], bool)> =
         desired.files.iter().map(|file| (file.reference.as_str(), (file.data.as_slice(), file.external))).collect();
     let Some(found) = desired.services.iter().find(|one| one.key == service) else {

@@ -303,7 +303,10 @@ impl ServiceChecker<'_> {
                 // `:z` requests an SELinux label, which volumes also support.
                 let own = |key: &&String| !(kind == "volume" && *key == "selinux");
                 if given.as_map().is_some_and(|map| map.keys().any(|key| own(&key))) {
-                    self.error(given.key, format_args!("a mount of type {kind} cannot have the options \"{options}\""));
+                    self.warn(
+                        given.key,
+                        format_args!("the options \"{options}\" are ignored for a mount of type {kind}"),
+                    );
                 }
             }
             match mount.get("target").and_then(|t| Some((t.as_str()?, t.mark))) {
@@ -331,7 +334,8 @@ impl ServiceChecker<'_> {
         for (short, long) in pairs {
             let (Some(a), Some(b)) = (self.node.get(short), self.node.at(long.split('.'))) else { continue };
             let number = |node: &Node| node.text().and_then(|text| text.parse::<f64>().ok());
-            if number(a) != number(b) {
+            let is_unlimited = short != "scale" && number(a) == Some(0.0);
+            if number(a) != number(b) && !is_unlimited {
                 self.error(a.mark, format_args!("\"{short}\" and \"{long}\" are both given and differ"));
             }
         }
@@ -388,10 +392,7 @@ impl ServiceChecker<'_> {
     fn labels(&mut self) {
         for (key, value) in self.node.get("labels").and_then(Node::as_map).into_iter().flatten() {
             if key.starts_with("com.docker.compose.") {
-                self.error(
-                    value.key,
-                    format_args!("the label \"{key}\" is reserved, like all labels that begin with com.docker.compose"),
-                );
+                self.warn(value.key, format_args!("the label \"{key}\" is reserved for Compose, and may be replaced"));
             }
         }
     }
@@ -416,10 +417,10 @@ impl ServiceChecker<'_> {
                 self.error(rule.mark, format_args!("a watch rule with the action {action} needs a \"target\""));
             }
             if action == "sync+exec" && rule.get("exec").is_none() {
-                self.error(rule.mark, "a watch rule with the action sync+exec needs \"exec\"");
+                self.warn(rule.mark, "a watch rule with the action sync+exec needs \"exec\"");
             }
             if action == "rebuild" && self.node.get("build").is_none() {
-                self.error(rule.mark, "a watch rule with the action rebuild needs \"build\"");
+                self.warn(rule.mark, "a watch rule with the action rebuild needs \"build\"");
             }
         }
     }
@@ -440,14 +441,21 @@ fn contains(subnet: &str, ip: IpAddr) -> bool {
     }
 }
 
-/// Rejects settings of an external resource: it is defined elsewhere, and only its name is used here.
+/// Reports settings of an external resource, of which only the name is used. Docker Compose refuses those of volumes.
 fn external(kind: &str, name: &str, resource: &Node, report: &mut LoadReport) {
     if resource.get("external").and_then(Node::text).is_none_or(|text| text != "true") {
         return;
     }
     for (key, value) in resource.as_map().into_iter().flatten() {
-        if !matches!(key.as_str(), "external" | "name") && !key.starts_with("x-") {
-            report.error(value.key, format!("{kind} \"{name}\": is external, so \"{key}\" cannot be set here"));
+        if matches!(key.as_str(), "external" | "name") || key.starts_with("x-") {
+            continue;
+        }
+
+        match kind {
+            "volume" => {
+                report.error(value.key, format!("{kind} \"{name}\": is external, so \"{key}\" cannot be set here"))
+            }
+            _ => report.warn(Some(value.key), format!("{kind} \"{name}\": is external, so \"{key}\" is ignored")),
         }
     }
 }

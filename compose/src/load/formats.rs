@@ -38,8 +38,6 @@ static SCALAR_FORMATS: LazyLock<PatternTable<ScalarParser>> = LazyLock::new(|| {
         ("services.*.cpus", float),
         ("services.*.depends_on.*.required", boolean),
         ("services.*.depends_on.*.restart", boolean),
-        ("services.*.deploy.endpoint_mode", endpoint_mode),
-        ("services.*.deploy.mode", deploy_mode),
         ("services.*.deploy.placement.max_replicas_per_node", natural),
         ("services.*.deploy.replicas", natural),
         ("services.*.deploy.resources.limits.cpus", float),
@@ -54,12 +52,10 @@ static SCALAR_FORMATS: LazyLock<PatternTable<ScalarParser>> = LazyLock::new(|| {
         ("services.*.deploy.restart_policy.max_attempts", natural),
         ("services.*.deploy.restart_policy.window", duration),
         ("services.*.deploy.rollback_config.delay", duration),
-        ("services.*.deploy.rollback_config.failure_action", rollback_failure),
         ("services.*.deploy.rollback_config.max_failure_ratio", float),
         ("services.*.deploy.rollback_config.monitor", duration),
         ("services.*.deploy.rollback_config.parallelism", natural),
         ("services.*.deploy.update_config.delay", duration),
-        ("services.*.deploy.update_config.failure_action", update_failure),
         ("services.*.deploy.update_config.max_failure_ratio", float),
         ("services.*.deploy.update_config.monitor", duration),
         ("services.*.deploy.update_config.parallelism", natural),
@@ -135,6 +131,16 @@ static SCALAR_FORMATS: LazyLock<PatternTable<ScalarParser>> = LazyLock::new(|| {
     ])
 });
 
+/// Docker Compose never reads these, so that working files have mistakes in them.
+static CLUSTER_FORMATS: LazyLock<PatternTable<ScalarParser>> = LazyLock::new(|| {
+    PatternTable::new(&[
+        ("services.*.deploy.endpoint_mode", endpoint_mode),
+        ("services.*.deploy.mode", deploy_mode),
+        ("services.*.deploy.rollback_config.failure_action", rollback_failure),
+        ("services.*.deploy.update_config.failure_action", update_failure),
+    ])
+});
+
 /// Parses every scalar in the table, and reports those that are invalid.
 pub(super) fn read(node: &mut Node, report: &mut LoadReport) {
     walk(node, &mut KeyPath::default(), report);
@@ -162,10 +168,14 @@ fn walk(node: &mut Node, path: &mut KeyPath, report: &mut LoadReport) {
         Value::Null => {}
         _ if node.waiting => {}
         value => {
-            let Some(read) = SCALAR_FORMATS.get(path) else { return };
+            let Some(read) = SCALAR_FORMATS.get(path).or_else(|| CLUSTER_FORMATS.get(path)) else { return };
             let text = Node::new(value.clone(), node.mark).text().unwrap_or_default();
             match read(&text, value) {
                 Ok(read) => *value = read,
+                Err(message) if CLUSTER_FORMATS.get(path).is_some() => {
+                    let subject = path.subject();
+                    report.warn(Some(node.mark), format!("{subject} is ignored, and refused by a cluster: {message}"));
+                }
                 Err(message) => report.error_at(node.mark, path, message),
             }
         }
@@ -335,7 +345,7 @@ fn protocol(text: &str, _: &Value) -> Result<Value, String> {
 
 fn expose(text: &str, _: &Value) -> Result<Value, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let fits = short::range(ports).is_some_and(|(first, _)| first > 0);
+    let fits = ports.rsplit(':').next().and_then(short::range).is_some_and(|(first, _)| first > 0);
     if fits && matches!(protocol.to_ascii_lowercase().as_str(), "tcp" | "udp" | "sctp") {
         Ok(Value::String(text.to_owned()))
     } else {
@@ -364,6 +374,13 @@ fn pull_policy(text: &str, _: &Value) -> Result<Value, String> {
 }
 
 fn restart(text: &str, _: &Value) -> Result<Value, String> {
+    let text = match text {
+        "none" => "no",
+        "any" => "always",
+        "on-failure:" => "on-failure",
+        other => other,
+    };
+
     let fits = match text.split_once(':') {
         Some(("on-failure", retries)) => retries.parse::<u32>().is_ok(),
         Some(_) => false,

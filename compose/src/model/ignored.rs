@@ -64,5 +64,13 @@ fn foreign_keys(service: &Service) -> Vec<String> {
             warnings.push(format!("mode {mode:?} of port {} is ignored: expected ingress or host", port.target));
         }
     }
+    for port in service.expose.iter().filter(|port| port.contains(':')) {
+        warnings.push(format!("the host's part of {port:?} in expose is ignored: use ports to publish it"));
+    }
+    for file in service.secrets.iter().chain(&service.configs) {
+        for name in file.uid.iter().chain(&file.gid).filter(|id| id.parse::<u32>().is_err()) {
+            warnings.push(format!("the owner {name:?} of {:?} is ignored: uid and gid are numbers", file.source));
+        }
+    }
     warnings
 }

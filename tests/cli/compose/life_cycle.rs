@@ -314,3 +314,16 @@ fn down_of_one_service_removes_orphans_if_asked_to() {
     run(&host, "down --remove-orphans a");
     assert_eq!(run(&host, "ps -a --format {{.Names}}"), "busy\np-b-1");
 }
+
+#[test]
+fn one_machine_runs_a_service_of_another_platform() {
+    let host = project("services: {a: {image: foreign, platform: linux/riscv64, command: /bin/echo ran}}");
+    for command in [
+        "create --name files busybox",
+        "export -o files.tar files",
+        "import --platform linux/riscv64 files.tar foreign",
+    ] {
+        run(&host, command);
+    }
+    assert!(run(&host, "up").contains("ran"));
+}

@@ -117,7 +117,9 @@ fn convert(input: &OciSpecInput<'_>, host_masked_paths: &[String]) -> Result<Spe
         None => default.iter().map(|path| (*path).to_owned()).collect(),
     };
     let masked: Vec<&str> = MASKED_PATHS.into_iter().chain(host_masked_paths.iter().map(String::as_str)).collect();
-    let mut sysctls = spec.sysctls.clone();
+    let with_dots = |name: &String| if name.contains('.') { name.clone() } else { name.replace('/', ".") };
+    let mut sysctls: BTreeMap<_, _> =
+        spec.sysctls.iter().map(|(name, value)| (with_dots(name), value.clone())).collect();
     check_sysctls(&sysctls, &input.namespaces)?;
     if !matches!(input.namespaces.network, NamespaceChoice::Host | NamespaceChoice::Path(_)) || own_network(input) {
         // In a separate network namespace, unprivileged users may ping and open low ports.

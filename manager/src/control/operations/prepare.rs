@@ -79,8 +79,9 @@ impl ControlApi {
             inputs.files.insert(path, bytes);
         }
         let local_files = host_files(&project, &inputs).await;
+        inputs.is_standalone = !options.stack && !self.inner.store.view(is_cluster);
         // In a cluster, all tasks of a release must have the same content, on whichever node they run.
-        if !options.stack && !self.inner.store.view(is_cluster) {
+        if inputs.is_standalone {
             inputs.host_files.clone_from(&local_files);
         }
         inputs.legacy_defaults = self.project(name).is_ok_and(|existing| has_legacy_defaults(&existing));
@@ -113,7 +114,7 @@ impl ControlApi {
         note_link(&project, &mut desired).await;
         if options.stack {
             desired.label_as_stack();
-        } else if !self.inner.store.view(is_cluster) {
+        } else if inputs.is_standalone {
             known.ignored.extend(self.inner.store.view(|tables| one_machine::adapt(tables, &project, &mut desired)));
         }
         self.keep_earlier_hashes(&project, &mut desired);
