@@ -287,13 +287,22 @@ impl Engine {
     /// `NotModified` if the container is already running; `Start` with the exit code 125, 126 or 127.
     #[hoist_toolbox::boxed]
     pub async fn start(&self, name: &str) -> Result<()> {
+        self.start_with(name, HookRunner::Engine).await
+    }
+
+    /// Starts a container for a caller that may run its hooks itself.
+    ///
+    /// # Errors
+    /// Those of [`Self::start`].
+    #[hoist_toolbox::boxed]
+    pub async fn start_with(&self, name: &str, hooks: HookRunner) -> Result<()> {
         let inner = self.inner.clone();
         let name = name.to_owned();
 
         // A caller may go away, as the agent does when its node changes its role. Half a start would leave a process
         // that the engine does not know, beside which the next start would put a second one.
         let starting =
-            tokio::spawn(async move { inner.metrics.time(ContainerAction::Start, inner.start(&name)).await });
+            tokio::spawn(async move { inner.metrics.time(ContainerAction::Start, inner.start(&name, hooks)).await });
         starting.await.map_err(|error| crate::EngineError::Internal(format!("cannot start the container: {error}")))?
     }
 

@@ -267,6 +267,15 @@ pub struct ContainerListOptions {
 pub struct StopOptions {
     pub signal: Option<String>,
     pub timeout: Option<StopTimeout>,
+    pub hooks: HookRunner,
+}
+
+/// Who runs a container's `post_start` and `pre_stop` hooks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum HookRunner {
+    #[default]
+    Engine,
+    Caller,
 }
 
 /// How long a stop waits before it kills the container.

@@ -78,7 +78,7 @@ impl Containers for EngineMachine {
     }
 
     async fn stop(&self, id: &str, task: &Task) -> Result<(), String> {
-        let options = StopOptions { signal: None, timeout: task.spec.stop_timeout.map(StopTimeout::After) };
+        let options = StopOptions { timeout: task.spec.stop_timeout.map(StopTimeout::After), ..StopOptions::default() };
         match self.inner.engine.stop(id, options).await {
             Ok(()) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => Ok(()),

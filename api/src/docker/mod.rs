@@ -2,6 +2,7 @@
 
 pub mod auth;
 pub mod build;
+mod compose_client;
 pub mod containers;
 pub mod disk;
 pub mod distribution;

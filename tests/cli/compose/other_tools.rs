@@ -181,3 +181,35 @@ fn each_compose_gets_its_own_digest_and_keeps_its_container() {
     run(&host, "up -d");
     assert_eq!(all_ids(&host), id);
 }
+
+#[test]
+fn hooks_run_once_for_either_compose() {
+    let host = project(
+        "services:
+  db: {IDLE, post_start: [{command: sh -c 'echo started >>/log'}], pre_stop: [{command: sh -c 'echo stopping >>/log'}]}",
+    );
+    let socket = host.socket().display().to_string();
+    let post_as_compose = |path: &str, body: &str| {
+        let url = format!("http://localhost/containers/{path}");
+        let json = "Content-Type: application/json";
+        host.other("curl", &["-sf", "--unix-socket", &socket, "-A", "compose/v5.5.1", "-H", json, "-d", body, &url])
+            .ok()
+    };
+
+    run(&host, "up -d");
+    for action in ["p-db-1/stop", "p-db-1/start", "p-db-1/restart"] {
+        post_as_compose(action, "");
+    }
+    assert_eq!(run(&host, "exec p-db-1 cat /log"), "started");
+
+    let mut config: serde_json::Value =
+        serde_json::from_str(&host.hoist(&["inspect", "-f", "{{json .Config}}", "p-db-1"]).ok()).unwrap();
+    config["Labels"].as_object_mut().unwrap().retain(|label, _| label.starts_with("com.docker.compose."));
+    run(&host, "rm -f p-db-1");
+    post_as_compose("create?name=p-db-1", &config.to_string());
+    post_as_compose("p-db-1/start", "");
+
+    run(&host, "compose stop -t 0");
+    run(&host, "compose start");
+    assert_eq!(run(&host, "exec p-db-1 cat /log"), "stopping\nstarted");
+}

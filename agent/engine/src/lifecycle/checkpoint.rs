@@ -11,7 +11,7 @@ use hoist_toolbox::json;
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
-use crate::model::{CheckpointOptions, ContainerStatus};
+use crate::model::{CheckpointOptions, ContainerStatus, HookRunner};
 use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
@@ -164,7 +164,7 @@ impl EngineInner {
             self.options.images.unpack_snapshot(handle.id.as_str(), files).await?;
         }
         let from = CheckpointSource { criu, images, log: words(&handle, "restore") };
-        self.start_handle(&handle, Some(from)).await
+        self.start_handle(&handle, Some(from), HookRunner::Engine).await
     }
 }
 

@@ -11,7 +11,7 @@ use super::durability::LayerDurability;
 use crate::container::{ContainerCell, ContainerHandle};
 use crate::inner::{EngineInner, actor};
 use crate::io::SupervisorChannel;
-use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus};
+use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus, HookRunner};
 use crate::{EngineError, Result};
 
 /// The delay before the first restart; it doubles with each further restart.
@@ -159,7 +159,7 @@ impl EngineInner {
             if care.is_cancelled() || handle.status() != ContainerStatus::Restarting {
                 return;
             }
-            match Box::pin(engine.start_locked(&handle)).await {
+            match Box::pin(engine.start_locked(&handle, HookRunner::Engine)).await {
                 Ok(()) => {}
                 // The container is running, and must not be started a second time.
                 Err(EngineError::Hook(error)) => tracing::warn!(container = %handle.id, error, "a hook failed"),

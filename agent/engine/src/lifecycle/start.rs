@@ -19,7 +19,7 @@ use crate::container::ContainerHandle;
 use crate::events::PendingEvent;
 use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
-use crate::model::{ContainerRemoveOptions, ContainerStatus};
+use crate::model::{ContainerRemoveOptions, ContainerStatus, HookRunner};
 use crate::record::{ContainerRecord, initial_health};
 use crate::rootfs::{LayerUnion, ResolvedUser, reexec_user, resolve_container_user, resolve_job_user, resolve_user};
 use crate::spec::{NamespaceChoice, NamespacePaths, OciSpecInput, all_host_devices, build, find_blocks, find_devices};
@@ -36,9 +36,9 @@ struct StartedContainer {
 }
 
 impl EngineInner {
-    pub(crate) async fn start(self: &Arc<Self>, name: &str) -> Result<()> {
+    pub(crate) async fn start(self: &Arc<Self>, name: &str, hooks: HookRunner) -> Result<()> {
         let handle = self.registry.find(name)?;
-        self.start_handle(&handle, None).await
+        self.start_handle(&handle, None, hooks).await
     }
 
     /// Starts the container's command, or restores it from a checkpoint.
@@ -46,6 +46,7 @@ impl EngineInner {
         self: &Arc<Self>,
         handle: &Arc<ContainerHandle>,
         restore: Option<CheckpointSource>,
+        hooks: HookRunner,
     ) -> Result<()> {
         // If restoring fails, the container stays even with `auto_remove`, because it can still be started.
         let goes = restore.is_none();
@@ -65,7 +66,7 @@ impl EngineInner {
             match startable(handle) {
                 // Another call has started the container or is removing it; leave it alone.
                 Err(refused) => return Err(refused),
-                Ok(()) => self.start_with(handle, restore).await,
+                Ok(()) => self.start_with(handle, restore, hooks).await,
             }
         };
         if started.is_err() && goes && handle.record().spec.auto_remove && !handle.status().is_up() {
@@ -92,14 +93,15 @@ impl EngineInner {
     }
 
     /// Starts the container; the caller holds `op`.
-    pub(crate) async fn start_locked(self: &Arc<Self>, handle: &Arc<ContainerHandle>) -> Result<()> {
-        self.start_with(handle, None).await
+    pub(crate) async fn start_locked(self: &Arc<Self>, handle: &Arc<ContainerHandle>, hooks: HookRunner) -> Result<()> {
+        self.start_with(handle, None, hooks).await
     }
 
     async fn start_with(
         self: &Arc<Self>,
         handle: &Arc<ContainerHandle>,
         restore: Option<CheckpointSource>,
+        hooks: HookRunner,
     ) -> Result<()> {
         startable(handle)?;
         let record = handle.record();
@@ -124,9 +126,9 @@ impl EngineInner {
                 });
                 self.publish(handle, "start", &[]);
                 self.spawn_exit_monitor(handle, started.channel);
-                if !restored {
-                    let hooks = self.run_hooks(handle, &record.spec.post_start, "post_start").await;
-                    hooks.map_err(|error| EngineError::Hook(error.message()))?;
+                if !restored && hooks == HookRunner::Engine {
+                    let outcome = self.run_hooks(handle, &record.spec.post_start, "post_start").await;
+                    outcome.map_err(|error| EngineError::Hook(error.message()))?;
                 }
                 Ok(())
             }

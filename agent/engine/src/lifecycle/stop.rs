@@ -10,7 +10,7 @@ use hoist_toolbox::blocking;
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::io::request_supervisor;
-use crate::model::{ContainerStatus, StopOptions, StopTimeout};
+use crate::model::{ContainerStatus, HookRunner, StopOptions, StopTimeout};
 use crate::record::{ContainerRecord, signal_number, stop_signal};
 use crate::{EngineError, Result};
 
@@ -82,7 +82,7 @@ impl EngineInner {
             // A frozen process cannot handle signals.
             self.set_frozen(handle, false).await?;
         }
-        if !record.spec.pre_stop.is_empty()
+        if options.hooks == HookRunner::Engine
             && let Err(error) = self.run_hooks(handle, &record.spec.pre_stop, "pre_stop").await
         {
             tracing::warn!(container = %handle.id, error = %error.message(), "a pre_stop hook failed");
@@ -203,7 +203,7 @@ impl EngineInner {
             _ => {}
         }
         handle.cell().state.restart_count = 0;
-        self.start_locked(&handle).await?;
+        self.start_locked(&handle, options.hooks).await?;
         self.publish(&handle, "restart", &[]);
         Ok(())
     }

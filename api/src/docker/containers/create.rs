@@ -1,6 +1,10 @@
 //! `POST /containers/create`.
 
-use axum::{Json, extract::State as With, http::StatusCode};
+use axum::{
+    Json,
+    extract::State as With,
+    http::{HeaderMap, StatusCode},
+};
 
 use crate::{
     ApiState,
@@ -16,6 +20,7 @@ use crate::{
 pub async fn create(
     With(state): With<ApiState>,
     version: ApiVersion,
+    headers: HeaderMap,
     params: QueryParams,
     JsonBody(body): JsonBody<Config>,
 ) -> Result<(StatusCode, Json<ContainerCreateResponse>), ApiError> {
@@ -24,6 +29,7 @@ pub async fn create(
     let query = CreateContainerQuery { name: params.text("name"), platform: params.text("platform") };
     let mut translated = create::container_verbatim(query, body, version)?;
     super::replicas::add_owner(&state, &mut translated.spec.labels);
+    super::replicas::add_hooks(&state, &headers, &mut translated.spec);
     let made = state.engine.create(translated.spec).await?;
     if let Some(size) = size {
         state.engine.set_initial_terminal_size(made.id.as_str(), size)?;

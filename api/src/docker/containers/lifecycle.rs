@@ -5,17 +5,25 @@ use std::time::Duration;
 use axum::{
     Json,
     extract::{Path, State as With},
-    http::StatusCode,
+    http::{HeaderMap, StatusCode},
 };
 use hoist_engine::{ContainerRemoveOptions, EngineError, PruneOptions, StopOptions, StopTimeout, TerminalSize};
 use hoist_proto::spec::Claim;
 use hoist_toolbox::blocking;
 
-use crate::{ApiState, dto::container::ContainersPruned, error::ApiError, params::QueryParams, version::ApiVersion};
+use crate::{
+    ApiState, docker::compose_client::hook_runner, dto::container::ContainersPruned, error::ApiError,
+    params::QueryParams, version::ApiVersion,
+};
 
 type StatusResult = Result<StatusCode, ApiError>;
 
-pub async fn start(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
+pub async fn start(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    params: QueryParams,
+) -> StatusResult {
     super::attach::detach_keys(&params)?;
     let dir = params.text("checkpoint-dir");
     if let Some(checkpoint) = params.text("checkpoint") {
@@ -25,7 +33,7 @@ pub async fn start(With(state): With<ApiState>, Path(id): Path<String>, params: 
     if dir.is_some() {
         return Err(ApiError::bad_request("checkpoint-dir requires checkpoint"));
     }
-    if let Err(err) = state.engine.start(&id).await {
+    if let Err(err) = state.engine.start_with(&id, hook_runner(&headers)).await {
         // An auto-remove container is also removed if it cannot start, which notifies waiting clients.
         let cannot_run = matches!(err, EngineError::Start { .. });
         if cannot_run && state.engine.inspect(&id).await.is_ok_and(|container| container.spec.auto_remove) {
@@ -42,9 +50,10 @@ pub async fn stop(
     With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
+    headers: HeaderMap,
     params: QueryParams,
 ) -> StatusResult {
-    state.engine.stop(&id, stop_options(version, &params)?).await?;
+    state.engine.stop(&id, stop_options(version, &headers, &params)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -52,20 +61,21 @@ pub async fn restart(
     With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
+    headers: HeaderMap,
     params: QueryParams,
 ) -> StatusResult {
-    state.engine.restart(&id, stop_options(version, &params)?).await?;
+    state.engine.restart(&id, stop_options(version, &headers, &params)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Reads `t` in seconds, where -1 waits forever, and `signal`, which exists since version 1.42.
-fn stop_options(version: ApiVersion, params: &QueryParams) -> Result<StopOptions, ApiError> {
+fn stop_options(version: ApiVersion, headers: &HeaderMap, params: &QueryParams) -> Result<StopOptions, ApiError> {
     let timeout = params.number::<i64>("t")?.map(|seconds| match u64::try_from(seconds) {
         Ok(seconds) => StopTimeout::After(Duration::from_secs(seconds)),
         Err(_) => StopTimeout::Never,
     });
     let signal = params.text("signal").filter(|_| version >= ApiVersion(1, 42)).map(str::to_owned);
-    Ok(StopOptions { signal, timeout })
+    Ok(StopOptions { signal, timeout, hooks: hook_runner(headers) })
 }
 
 pub async fn kill(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {

@@ -2,17 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use axum::{
-    Json,
-    extract::State as With,
-    http::{HeaderMap, header},
-};
+use axum::{Json, extract::State as With, http::HeaderMap};
 use hoist_engine::{Container, ContainerListOptions, ContainerStatus};
 use hoist_proto::{clock::Timestamp, label};
 use regex::Regex;
 
 use crate::{
     ApiState,
+    docker::compose_client,
     dto::container::ContainerListEntry,
     error::ApiError,
     params::{QueryFilters, QueryParams},
@@ -76,15 +73,10 @@ pub async fn list(
         lines.push(line);
     }
 
-    if is_compose_2(&headers) {
+    if compose_client::version(&headers).is_some_and(|version| version.starts_with("2.")) {
         lines.iter_mut().for_each(show_compose_2_hash);
     }
     Ok(Json(lines))
-}
-
-fn is_compose_2(headers: &HeaderMap) -> bool {
-    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()?.strip_prefix("compose/"));
-    version.is_some_and(|version| version.trim_start_matches('v').starts_with("2."))
 }
 
 /// With the digest of Compose 5, Compose 2 would recreate an unchanged container.

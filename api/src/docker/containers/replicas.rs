@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hoist_proto::label;
+use axum::http::HeaderMap;
+use hoist_proto::{label, spec::ContainerSpec};
 
-use crate::ApiState;
+use crate::{ApiState, docker::compose_client};
 
 /// Labels a container of Docker's Compose as a replica of its service, if Hoist knows that, so that it claims its data.
 pub(super) fn add_owner(state: &ApiState, labels: &mut BTreeMap<String, String>) {
@@ -25,6 +26,21 @@ fn owner(state: &ApiState, labels: &BTreeMap<String, String>) -> Option<[(&'stat
     (service.spec.compose.as_ref()?.project == *project).then(|| {
         [(label::TASK_SERVICE, service.id.to_string()), (label::TASK_NAME, format!("{}.{slot}", service.spec.name))]
     })
+}
+
+/// Gives a replica of another tool the hooks of its service, for which Docker's API has no field.
+pub(super) fn add_hooks(state: &ApiState, headers: &HeaderMap, container: &mut ContainerSpec) {
+    // With a Compose that does not name itself, they would run twice.
+    let is_copy = container.labels.contains_key(label::SPEC_HASH);
+    if state.member.is_active() || !is_copy && compose_client::version(headers).is_none() {
+        return;
+    }
+
+    let owner = container.labels.get(label::TASK_SERVICE);
+    if let Some(service) = owner.and_then(|id| state.member.control()?.service(id).ok()) {
+        container.post_start.clone_from(&service.spec.task.container.post_start);
+        container.pre_stop.clone_from(&service.spec.task.container.pre_stop);
+    }
 }
 
 /// Tells the control plane that a container was started without it, if that belongs to a project's service.

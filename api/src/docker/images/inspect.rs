@@ -72,7 +72,7 @@ async fn misleads_compose(
     headers: &HeaderMap,
     manifests: &[dto::ImageManifestSummary],
 ) -> Result<bool, ApiError> {
-    let is_compose = headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"compose/"));
+    let is_compose = crate::docker::compose_client::version(headers).is_some();
     // It needs them to choose among several platforms.
     let (true, [only]) = (is_compose, manifests) else { return Ok(false) };
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
     label,
-    spec::{BackupPolicy, PlanAction, ResourceKind, Service, ServiceMode, ServiceSpec, Task},
+    spec::{BackupPolicy, ContainerSpec, PlanAction, ResourceKind, Service, ServiceMode, ServiceSpec, Task},
 };
 
 use super::ProjectPlanner;
@@ -72,7 +72,9 @@ fn is_up_to_date(
     let networks: BTreeSet<_> = wanted.networks.iter().map(|attachment| &attachment.network).collect();
 
     let has_definition = match found.label(label::SPEC_HASH) {
-        Some(own) => own == hash && found.label(label::TASK_SERVICE) == Some(there.id.as_str()),
+        Some(own) => {
+            own == hash && found.label(label::TASK_SERVICE) == Some(there.id.as_str()) && has_files(found, wanted)
+        }
         None => {
             let digests = [label::CONFIG_HASH, label::COMPOSE_2_CONFIG_HASH].map(|key| wanted.labels.get(key));
             found.spec.labels.get(label::CONFIG_HASH).is_some_and(|own| digests.contains(&Some(own)))
@@ -82,7 +84,14 @@ fn is_up_to_date(
                 && !recreates_resources(planner)
         }
     };
-    has_definition && has_image && found.spec.networks.len() >= networks.len()
+    let has_hooks = found.spec.post_start == wanted.post_start && found.spec.pre_stop == wanted.pre_stop;
+    has_definition && has_image && has_hooks && found.spec.networks.len() >= networks.len()
+}
+
+/// An updater's copy only has the secrets and configs that are files of this machine.
+fn has_files(found: &FoundContainer, wanted: &ContainerSpec) -> bool {
+    let is_mounted = |path: String| found.spec.mounts.iter().any(|mount| mount.target == path);
+    !found.spec.files.is_empty() || wanted.files.iter().all(|file| is_mounted(file.path()))
 }
 
 /// Whether a service has settings that Docker's Compose ignores, and that a container gets at its creation.
