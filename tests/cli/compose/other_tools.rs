@@ -213,3 +213,14 @@ fn hooks_run_once_for_either_compose() {
     run(&host, "compose start");
     assert_eq!(run(&host, "exec p-db-1 cat /log"), "stopping\nstarted");
 }
+
+#[test]
+fn down_removes_another_composes_container_of_a_global_service() {
+    let host = project("services: {agent: {IDLE, deploy: {mode: global}}}");
+    run(&host, "up -d");
+    run(&host, "rm -f p-agent-1");
+    run_as_compose(&host, "agent", 1);
+
+    run(&host, "down");
+    assert_eq!(all_ids(&host), "");
+}

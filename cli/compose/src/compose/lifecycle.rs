@@ -78,7 +78,7 @@ async fn remove(
     let board = || ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "down");
 
     let mut first = board();
-    let had_containers = unrecorded::remove_containers(context, &mut first, known, options).await?;
+    let had_containers = unrecorded::remove_containers(context, &mut first, known, records.as_ref(), options).await?;
     first.finish();
 
     let has_services = records.is_some()

@@ -12,7 +12,7 @@ use hoist_docker::dto::{
 };
 use hoist_proto::{
     label::{PROJECT, TASK},
-    spec::{DownOptions, ProjectDetail},
+    spec::{DownOptions, ProjectDetail, Service, ServiceMode},
 };
 
 use super::send_to_each;
@@ -26,12 +26,13 @@ pub fn removal<'a>(context: &'a Context, container: &Container, volumes: bool) -
     context.client.delete(format!("/containers/{}", path_segment(&container.id))).flag("force", true).flag("v", volumes)
 }
 
-/// Removes the containers that `down` selects and the control plane does not adopt: one-off ones, and in a cluster those
-/// of other tools. Returns whether there were any.
+/// Removes the containers that `down` selects and the control plane does not adopt: one-off ones, and some of other
+/// tools. Returns whether there were any.
 pub async fn remove_containers(
     context: &Context,
     board: &mut ProgressBoard,
     known: &ResolvedProject,
+    records: Option<&ProjectDetail>,
     options: &DownOptions,
 ) -> Result<bool, Failure> {
     let mut found = match options.remove_orphans {
@@ -39,7 +40,7 @@ pub async fn remove_containers(
         false => known.own_containers(context, &options.services, ContainerSelection::All).await?,
     };
     found.retain(|container| {
-        let is_foreign = container.node.is_some() && !container.labels.contains_key(TASK);
+        let is_foreign = !container.labels.contains_key(TASK) && !can_be_adopted(container, records);
         (container.is_one_off() || is_foreign) && is_selected(container, options)
     });
 
@@ -57,6 +58,19 @@ pub async fn remove_containers(
     let remove = |container: &Container| removal(context, container, options.volumes);
     send_to_each(board, &found, ("Removing", "Removed"), remove).await?;
     Ok(!found.is_empty())
+}
+
+fn can_be_adopted(container: &Container, records: Option<&ProjectDetail>) -> bool {
+    let mut services = records.iter().flat_map(|records| &records.services);
+    let own =
+        services.find(|one| one.spec.compose.as_ref().is_some_and(|origin| origin.service == container.service()));
+
+    let has_plain_replicas = |service: &Service| {
+        matches!(service.spec.mode, ServiceMode::Replicated { .. })
+            && !service.spec.is_asleep()
+            && !service.is_in_queue()
+    };
+    container.node.is_none() && own.is_none_or(has_plain_replicas)
 }
 
 fn is_selected(container: &Container, options: &DownOptions) -> bool {
