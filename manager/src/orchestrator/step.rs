@@ -146,6 +146,15 @@ fn pass_dependencies_on(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreErro
     let staying = tx.dependents_of(&going.spec.name).filter(|other| other.spec.lifecycle != ServiceLifecycle::Removed);
 
     for dependent in staying.cloned().collect::<Vec<_>>() {
+        // It must still be able to wake up, or to replace a container.
+        if dependent.spec.lifecycle == ServiceLifecycle::Running {
+            tx.modify::<Service>(&dependent.id, |dependent| {
+                for dependency in dependent.spec.depends_on.iter_mut().filter(|own| own.service == going.spec.name) {
+                    dependency.required &= dependency.condition != DependencyCondition::ServiceCompletedSuccessfully;
+                }
+            })?;
+        }
+
         let is_new = |name: &String| {
             *name != dependent.spec.name && dependent.spec.depends_on.iter().all(|own| own.service != *name)
         };

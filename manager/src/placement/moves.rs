@@ -99,7 +99,7 @@ pub(crate) fn stop_users(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> 
     let users = tasks_with(tx, node, volumes)
         .filter(|task| task.desired <= TaskState::Running && !task.spec.container.labels.contains_key(label::JOB));
     let users: Vec<TaskId> = users.map(|task| task.id.clone()).collect();
-    users.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown))
+    crate::tasks::interrupt(tx, &users)
 }
 
 /// Returns the node that has a named volume, or an anonymous one that a service has claimed.

@@ -8,6 +8,7 @@ mod adopt;
 mod definition;
 mod dependency;
 mod holders;
+mod interrupt;
 mod lost;
 pub(crate) mod missing_image;
 mod new;
@@ -33,6 +34,7 @@ pub(crate) use dependency::{
     started_with, waited_for,
 };
 pub use holders::{SlotContainer, SlotHolders};
+pub(crate) use interrupt::{first_to_stop, interrupt};
 pub(crate) use lost::{
     PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
     node_with_unknown_twin, orphan_tasks, predecessor, unreachable_hint,

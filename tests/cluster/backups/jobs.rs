@@ -97,3 +97,25 @@ fn a_backup_is_finished_after_its_daemon_has_died() {
     wait_for_output(&host, "hoist backup ps -q", "");
     assert_eq!(restored_note(&host), "first\n");
 }
+
+#[test]
+fn services_stop_in_order_for_a_backup_and_all_return() {
+    let host = host_with_project(
+        r#"
+name: shop
+x-idle: &idle {image: busybox, init: true, command: sleep 1000}
+x-writer: &writer
+  <<: *idle
+  volumes: ['data:/data']
+  pre_stop: [{command: "sh -c 'sleep $$DELAY; hostname >>/data/ends'"}]
+services:
+  db: {<<: *writer, hostname: db, environment: [DELAY=0]}
+  web: {<<: *writer, hostname: web, environment: [DELAY=1], depends_on: [db, cache]}
+  sidecar: {<<: *idle, command: httpd -f -h /etc, network_mode: 'service:db'}
+  cache: *idle
+volumes: {data: {x-hoist-backup: {to: offsite, mode: stop}}}
+"#,
+    );
+    shell(&host, "hoist compose stop cache; hoist backup run shop_data").ok();
+    wait_for_output(&host, "hoist exec shop-web-1 sh -c 'wget -qO /dev/null db/passwd && cat /data/ends'", "web\ndb\n");
+}

@@ -411,3 +411,22 @@ fn a_new_service_waits_for_a_removed_one_that_still_writes_to_its_volume() {
     });
     shop.node_of("new");
 }
+
+#[test]
+fn a_sleeping_service_wakes_after_a_failed_up_and_without_its_migration() {
+    let shop = one_machine(&serde_json::json!({}));
+    let file = "
+services:
+  migrate: {image: busybox, command: mkdir /once}
+  api:
+    {image: busybox, init: true, command: httpd -f -h /etc, x-hoist-route: 'api.test:80', x-hoist-scale: {idle: 1s},
+     depends_on: {migrate: {condition: service_completed_successfully}}}
+";
+    shop.up(file).ok();
+    shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
+    shop.up(file).fails(1);
+    shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
+
+    shop.m1("compose rm -f migrate").ok();
+    shop.shell("m1", "curl -sf --noproxy '*' -H 'Host: api.test' 127.0.0.1/passwd").ok();
+}

@@ -17,7 +17,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 use hoist_toolbox::chain;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     catalog::{Catalog, Lineage},
@@ -32,6 +32,7 @@ use crate::{
     backup_reports::{self, ReportTopic},
     control::ControlError,
     placement::moves,
+    tasks,
 };
 
 /// A dump may print nothing while it writes a file of its own.
@@ -273,19 +274,27 @@ impl<N: BackupNodes> JobRun<'_, N> {
     }
 
     async fn stop_services(&self, plan: &BackupPlan) -> Result<(), JobError> {
-        let stopping = self.change(|tx, job| {
-            job.phase = BackupPhase::Copying;
-            for id in plan.tasks_to_stop(tx) {
-                tx.modify::<Task>(&id, |task| task.desired = task.desired.max(TaskState::Shutdown))?;
-            }
-            Ok(())
-        });
-        stopping.await?;
+        let deadline = Instant::now() + plan.stall_timeout(STALL_TIMEOUT);
+        loop {
+            let stopping = self.change(|tx, job| {
+                job.phase = BackupPhase::Copying;
+                let first = tasks::first_to_stop(tx, &plan.tasks_to_stop(tx));
+                Ok(tasks::interrupt(tx, &first)?)
+            });
+            stopping.await?;
 
-        let stopped = self.control.inner.store.wait_for(|tables| plan.tasks_to_stop(tables).is_empty().then_some(()));
-        let too_late =
-            || ControlError::Precondition("its services have not stopped within stall_timeout".into()).into();
-        timeout(plan.stall_timeout(STALL_TIMEOUT), stopped).await.map_err(|_| too_late())
+            let remaining = self.control.inner.store.wait_for(|tables| {
+                let remaining = plan.tasks_to_stop(tables);
+                let is_untold =
+                    |id: &TaskId| tables.tasks().get(id).is_some_and(|task| task.desired <= TaskState::Running);
+                let has_news = remaining.is_empty() || tasks::first_to_stop(tables, &remaining).iter().any(is_untold);
+                has_news.then_some(remaining)
+            });
+            let too_late = |_| ControlError::Precondition("its services have not stopped within stall_timeout".into());
+            if timeout_at(deadline, remaining).await.map_err(too_late)?.is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     async fn describe_copies(&self, plan: &BackupPlan, moment: Timestamp) -> Result<Vec<SnapshotNote>, JobError> {

@@ -1,0 +1,71 @@
+//! Stops tasks for work on their data, such as a backup, so that the project runs as before once that is done.
+
+use std::sync::Arc;
+
+use hoist_proto::{
+    id::TaskId,
+    spec::{NamespaceMode, NetworkMode, Service, Task, TaskState},
+};
+use hoist_store::{StoreError, Tables, Tx};
+
+use super::{DependencyState, dependency_state, depends_on, may_start};
+
+/// Tells tasks to stop, with those that would be left in their dead namespaces.
+pub(crate) fn interrupt(tx: &mut Tx<'_>, ids: &[TaskId]) -> Result<(), StoreError> {
+    let mut stopping = Vec::new();
+    let mut pending: Vec<Arc<Task>> = ids.iter().filter_map(|id| tx.tasks().get(id)).cloned().collect();
+    while let Some(task) = pending.pop() {
+        if task.desired <= TaskState::Running && !stopping.contains(&task.id) {
+            pending.extend(namespace_guests(tx, &task));
+            allow_return(tx, &task)?;
+            stopping.push(task.id.clone());
+        }
+    }
+
+    stopping.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Shutdown))
+}
+
+/// Returns those of the tasks on which none of the others depends.
+pub(crate) fn first_to_stop(tables: &Tables, ids: &[TaskId]) -> Vec<TaskId> {
+    let service_of = |id: &TaskId| tables.services().get(&tables.tasks().get(id)?.service);
+    let mut services: Vec<_> = ids.iter().filter_map(service_of).collect();
+    services.dedup_by_key(|service| service.id.clone());
+
+    let has_to_wait = |own: &Arc<Service>| {
+        services
+            .iter()
+            .any(|other| depends_on(tables, other, &own.spec.name) && !depends_on(tables, own, &other.spec.name))
+    };
+    ids.iter().filter(|id| !service_of(id).is_some_and(has_to_wait)).cloned().collect()
+}
+
+fn namespace_guests(tables: &Tables, owner: &Task) -> Vec<Arc<Task>> {
+    let is_guest = |task: &&Arc<Task>| {
+        let container = &task.spec.container;
+        let namespace = NamespaceMode::Container(owner.name.clone());
+        container.network_mode == NetworkMode::Container(owner.name.clone())
+            || container.namespaces.pid == namespace
+            || container.namespaces.ipc == namespace
+    };
+
+    let dependents = tables.dependents_of(&owner.service_name).flat_map(|service| tables.tasks_of(&service.id));
+    let running = dependents.filter(|task| task.node == owner.node && task.status.state == TaskState::Running);
+    running.filter(is_guest).cloned().collect()
+}
+
+/// Keeps a running task's successor from waiting for dependencies that it does without now, such as a stopped one.
+fn allow_return(tx: &mut Tx<'_>, task: &Task) -> Result<(), StoreError> {
+    let Some(service) = tx.services().get(&task.service) else { return Ok(()) };
+    if task.status.state != TaskState::Running || task.spec_hash != service.spec_hash || may_start(tx, service) {
+        return Ok(());
+    }
+
+    let mut service = (**service).clone();
+    service.spec.start_alone = true;
+    for dependency in &mut service.spec.depends_on {
+        dependency.own = dependency_state(tx, dependency) == DependencyState::Met;
+    }
+
+    tracing::info!(service = service.spec.name, "the service will start again without its unmet dependencies");
+    tx.put(service)
+}
