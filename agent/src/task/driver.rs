@@ -457,6 +457,10 @@ fn is_replaced(task: &Task, before: &TaskStatus) -> bool {
     match &task.spec.restart {
         // It may only be slow to start, also after a restart.
         Some(policy) if policy.follows_compose && !before.is_serving() => false,
+        // It might get no successor, and an unhealthy container is better than none.
+        Some(policy) if policy.follows_compose && policy.max_attempts.is_some_and(|most| task.restarts >= most) => {
+            false
+        }
         Some(policy) => policy.condition != RestartCondition::None,
         None => task.project.is_none() || task.spec.replace_unhealthy,
     }

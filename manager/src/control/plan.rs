@@ -279,6 +279,7 @@ impl PlanWrites {
         self.volumes.into_iter().try_for_each(|volume| tx.put(volume))?;
         self.secrets.into_iter().try_for_each(|secret| tx.put(secret))?;
         self.configs.into_iter().try_for_each(|config| tx.put(config))?;
+        tasks::follow_new_dependencies(tx, &self.services)?;
         self.services.into_iter().try_for_each(|service| tx.put(service))?;
         for task in &self.end {
             tx.modify::<Task>(task, |task| task.desired = TaskState::Shutdown)?;

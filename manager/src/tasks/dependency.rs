@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use hoist_proto::spec::{
     DependencyCondition, HealthState, Service, ServiceDependency, ServiceLifecycle, ServiceMode, Task, TaskState,
 };
-use hoist_store::Tables;
+use hoist_store::{StoreError, Tables, Tx};
 
 use super::{RestartVerdict, is_held_by_pause, is_unreachable, short_name, verdict};
 
@@ -167,6 +167,29 @@ pub(crate) fn started_with(tables: &Tables, service: &Service) -> BTreeMap<Strin
         .filter_map(|dependency| tables.services().named(&dependency.service))
         .map(|other| (other.spec.name.clone(), other.spec_hash.clone()))
         .collect()
+}
+
+/// Makes running tasks follow the dependencies with `restart: true` that their services are about to gain.
+pub(crate) fn follow_new_dependencies(tx: &mut Tx<'_>, changed: &[Service]) -> Result<(), StoreError> {
+    for service in changed {
+        let Some(before) = tx.services().get(&service.id).cloned() else { continue };
+        let is_new = |name: &String| !before.spec.depends_on.iter().any(|old| old.restart && old.service == *name);
+
+        for dependency in service.spec.depends_on.iter().filter(|new| new.restart && is_new(&new.service)) {
+            let name = &dependency.service;
+            let stored = tx.services().named(name).map(AsRef::as_ref);
+            let Some(other) = stored.or_else(|| changed.iter().find(|other| other.spec.name == *name)) else {
+                continue;
+            };
+            let hash = other.spec_hash.clone();
+
+            let started = tx.tasks_of(&service.id).filter(|task| task.desired == TaskState::Running);
+            for id in started.map(|task| task.id.clone()).collect::<Vec<_>>() {
+                tx.modify::<Task>(&id, |task| drop(task.started_with.insert(name.clone(), hash.clone())))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns a dependency with `restart: true` that has been updated since the task was started.

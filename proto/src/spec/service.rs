@@ -95,7 +95,8 @@ impl ServiceSpec {
     /// Returns whether a slot is one of the first `count` that are not vacant.
     pub fn has_slot(&self, slot: u32, count: u32) -> bool {
         let vacant = self.compose.as_ref().map_or(&[][..], |origin| &origin.vacant_slots);
-        vacant.binary_search(&slot).is_err_and(|skipped| slot as usize <= count as usize + skipped)
+        // Slot 0 is that of a global service, which the service may have been.
+        slot > 0 && vacant.binary_search(&slot).is_err_and(|skipped| slot as usize <= count as usize + skipped)
     }
 
     /// Returns the first `count` slots that are not vacant.

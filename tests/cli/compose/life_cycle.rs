@@ -327,3 +327,75 @@ fn one_machine_runs_a_service_of_another_platform() {
     }
     assert!(run(&host, "up").contains("ran"));
 }
+
+#[test]
+fn a_running_service_restarts_with_a_dependency_that_it_has_gained() {
+    let host = project("services: {app: {IDLE}}");
+    run(&host, "up -d");
+    let started = || run(&host, "inspect -f {{.State.StartedAt}} p-app-1");
+    let before = started();
+
+    write_project(
+        &host,
+        "services: {db: {IDLE}, app: {IDLE, depends_on: {db: {condition: service_started, restart: true}}}}",
+    );
+    run(&host, "up -d");
+    assert_eq!(started(), before);
+    run(&host, "up -d --force-recreate db");
+    assert_ne!(started(), before);
+}
+
+#[test]
+fn up_awaits_an_optional_dependency_of_a_service_that_keeps_running() {
+    let file = "services:
+  db: {IDLE, hostname: first, healthcheck: {test: sleep 1, interval: 100ms}}
+  app: {IDLE, depends_on: {db: {condition: service_healthy, required: false}}}";
+    let host = project(file);
+    run(&host, "up -d");
+
+    write_project(&host, &file.replace("first", "second"));
+    run(&host, "up -d");
+    assert_eq!(run(&host, "inspect -f {{.State.Health.Status}} p-db-1"), "healthy");
+}
+
+#[test]
+fn a_failed_update_that_is_not_undone_starts_no_dependent_later() {
+    let file = BEHIND_GATE.replace("retries: 100000}", "retries: 1}, deploy: {update_config: {monitor: 1h}}");
+    let host = logging_project(&file);
+    let gate = host.write("w/open", "");
+    run(&host, "up -d");
+
+    std::fs::remove_file(gate).unwrap();
+    host.hoist(&["up", "-d", "--force-recreate"]).fails(1);
+    host.write("w/open", "");
+    assert!(has_health(&host, "p-db-1", "healthy"));
+    let_control_plane_act(&host);
+    assert_eq!(state(&host, "p-app-1"), "created");
+}
+
+#[test]
+fn an_unhealthy_container_stays_once_its_attempts_are_used_up() {
+    let policy = "deploy: {restart_policy: {max_attempts: 1, delay: 10ms}}";
+    let check = "healthcheck: {test: test ! -e /sick, interval: 100ms, retries: 1}";
+    let host = project(&format!("services: {{a: {{IDLE, {check}, {policy}}}}}"));
+    run(&host, "up -d --wait");
+
+    host.hoist(&["exec", "p-a-1", "touch", "/sick"]);
+    assert!(wait_until(|| host.hoist(&["exec", "p-a-1", "test", "!", "-e", "/sick"]).code == 0));
+    run(&host, "up -d --wait");
+
+    run(&host, "exec p-a-1 touch /sick");
+    assert!(has_health(&host, "p-a-1", "unhealthy"));
+    let_control_plane_act(&host);
+    assert_eq!(state(&host, "p-a-1"), "running");
+}
+
+#[test]
+fn a_service_can_change_its_mode() {
+    let host = project("");
+    for (deploy, count) in [("mode: global", 1), ("replicas: 2", 2), ("mode: global", 1), ("replicas: 0", 0)] {
+        write_project(&host, &format!("services: {{a: {{IDLE, deploy: {{{deploy}}}}}}}"));
+        run(&host, "up -d --wait --wait-timeout 60");
+        assert_eq!(run(&host, "ps -aq").lines().count(), count, "{deploy}");
+    }
+}

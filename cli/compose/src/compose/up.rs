@@ -29,6 +29,10 @@ use crate::migrate;
 #[hoist_toolbox::boxed(local)]
 pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandResult {
     refuse_up(up)?;
+    if up.renew_anon_volumes && up.make.no_recreate {
+        context.printer.warn("--renew-anon-volumes has no effect on the containers that --no-recreate keeps");
+    }
+
     let project = project::load_for(context, args, &up.services)?;
     if up.watch {
         if up.detach || up.wait || up.no_start {

@@ -13,7 +13,8 @@ use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
     spec::{
-        ClusterNetwork, ProjectEvent, Service, ServiceLifecycle, ServiceMode, Task, TaskState, TaskStatus, UpdateState,
+        ClusterNetwork, FailureAction, ProjectEvent, Service, ServiceLifecycle, ServiceMode, Task, TaskState,
+        TaskStatus, UpdateState,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -89,7 +90,12 @@ impl ControlApi {
             let mut exempt = self.inner.starts.services();
             let updating = supervised(tx, services, began);
             // A bad release that is undone must not leave the services down that wait for it.
-            exempt.extend(if events.is_closed() { updating } else { with_dependents(tx, &updating) });
+            if !events.is_closed() {
+                let rolls_back = |id: &&ServiceId| tx.services().get(id).is_some_and(|service| can_be_undone(service));
+                exempt.extend(with_dependents(tx, &updating.iter().filter(rolls_back).cloned().collect()));
+            }
+            exempt.extend(updating);
+
             services.iter().filter(|id| !exempt.contains(*id)).try_for_each(|id| halt(tx, id))
         });
         Ok(halted.await?)
@@ -124,6 +130,12 @@ fn wanted_tasks(tables: &Tables, service: &Service) -> Vec<Arc<Task>> {
 
 fn lacks_tasks(service: &Service, wanted: &[Arc<Task>]) -> bool {
     matches!(service.spec.mode, ServiceMode::Replicated { replicas } if wanted.len() < replicas as usize)
+}
+
+fn can_be_undone(service: &Service) -> bool {
+    let state = service.update.as_ref().map(|update| update.state);
+    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
+        || tasks::update_config(service).failure_action == FailureAction::Rollback
 }
 
 fn has_own_update(service: &Service) -> bool {

@@ -105,6 +105,9 @@ fn service_up(
             }
         }
     }
+    if let Some(task) = tasks::waited_for(service).find_map(|dependency| starting_optional(tables, dependency, since)) {
+        pending = pending.or(Some(format!("container {} is not healthy yet", task.name)));
+    }
     let wanted = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,
         // The orchestrator decides how many nodes are suitable and creates all tasks in one pass, so seeing one task is
@@ -133,6 +136,20 @@ fn service_up(
         pending = pending.or(Some(format!("the update of {name} may yet be undone")));
     }
     pending.map_or(OperationProgress::Done, OperationProgress::Pending)
+}
+
+/// Returns a new task of an optional dependency whose first health checks have no result yet.
+fn starting_optional<'a>(tables: &'a Tables, dependency: &ServiceDependency, since: Timestamp) -> Option<&'a Task> {
+    if dependency.required || dependency.condition != DependencyCondition::ServiceHealthy {
+        return None;
+    }
+
+    let service = tables.services().named(&dependency.service)?;
+    tables.tasks_of(&service.id).map(AsRef::as_ref).find(|task: &&Task| {
+        let is_first_run =
+            task.status.state == TaskState::Running && task.status.restart_count == 0 && task.restarts == 0;
+        task.meta.created >= since && is_first_run && task.status.health == HealthState::Starting
+    })
 }
 
 /// Returns whether a dependency that must complete was started after `since`.
