@@ -435,3 +435,18 @@ fn a_service_without_replicas_gets_its_network_and_volume() {
     }
     assert_eq!(run(&host, "volume ls -q") + &run(&host, "network ls -q -f name=p_"), "");
 }
+
+#[test]
+fn rollback_to_a_deleted_release_changes_nothing() {
+    let host = project("");
+    for release in ["one", "two"] {
+        let service = "{image: busybox, init: true, command: sleep 1000, volumes: ['./site:/site:ro']}";
+        host.write(&format!("{release}/compose.yaml"), &format!("{{name: p, services: {{web: {service}}}}}"));
+        host.write(&format!("{release}/site/{release}"), "");
+        run(&host, &format!("compose -f {release}/compose.yaml up -d"));
+    }
+
+    std::fs::remove_dir_all(host.path().join("one")).unwrap();
+    assert!(host.hoist(&["compose", "-f", "two/compose.yaml", "rollback"]).fails(1).contains("no longer exists"));
+    assert_eq!(run(&host, "exec p-web-1 ls /site"), "two");
+}

@@ -1,13 +1,18 @@
 //! `compose history` and `compose rollback`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use hoist_proto::spec::{ProjectEvent, Revision, RevisionSummary, RollbackOptions, UpOptions};
+use hoist_proto::spec::{ProjectEvent, Revision, RevisionSummary, RollbackOptions, Service, UpOptions};
 use hoist_store::Tables;
 use tokio::sync::mpsc;
 
 use crate::{
     control::{ControlApi, ControlError, EventStream, plan::plan_rollback, watch::OperationFailure},
+    networks::is_cluster,
     revisions,
 };
 
@@ -53,6 +58,12 @@ impl ControlApi {
         }
         let preview = self.inner.store.view(|tables| plan_rollback(tables, project, &services));
         let preview = preview.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
+        if let Some(directory) = self.deleted_release(&preview.writes.services).await {
+            return Err(refused(format!(
+                "its containers mount files of {}, which no longer exists",
+                directory.display()
+            )));
+        }
         let checked = self.check_data_of_successors(&preview.writes.services).await;
         checked.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
 
@@ -68,6 +79,24 @@ impl ControlApi {
         let planned = written.await.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
         self.follow_plan(watcher, planned, &UpOptions { wait: options.wait, ..UpOptions::default() }, events).await
     }
+
+    /// Returns a project's directory that is gone, and in whose place these services would mount empty ones.
+    async fn deleted_release(&self, services: &[Service]) -> Option<PathBuf> {
+        if self.inner.store.view(is_cluster) {
+            return None;
+        }
+
+        let directories: Vec<PathBuf> = services.iter().filter_map(mounted_project_directory).collect();
+        hoist_toolbox::blocking(move || directories.into_iter().find(|directory| !directory.exists())).await
+    }
+}
+
+fn mounted_project_directory(service: &Service) -> Option<PathBuf> {
+    let directory = PathBuf::from(&service.spec.compose.as_ref()?.working_dir);
+    let mut sources = service.spec.task.container.mounts.iter().filter_map(|mount| mount.source.as_ref());
+
+    let is_mounted = directory.is_absolute() && sources.any(|source| Path::new(source).starts_with(&directory));
+    is_mounted.then_some(directory)
 }
 
 fn choose(tables: &Tables, project: &str, number: Option<u64>) -> Result<Arc<Revision>, ControlError> {
