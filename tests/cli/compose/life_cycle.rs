@@ -399,3 +399,16 @@ fn a_service_can_change_its_mode() {
         assert_eq!(run(&host, "ps -aq").lines().count(), count, "{deploy}");
     }
 }
+
+#[test]
+fn up_reports_the_rollback_of_a_dependency_that_is_unhealthy() {
+    let file = "services:
+  db: {IDLE, healthcheck: {test: exit 0, interval: 100ms}, deploy: {update_config: {failure_action: rollback}}}
+  app: {IDLE, depends_on: {db: {condition: service_healthy, restart: true}}}";
+    let host = project(file);
+    run(&host, "up -d");
+
+    write_project(&host, &file.replace("exit 0", "exit 1"));
+    assert!(host.hoist(&["up", "-d"]).fails(1).contains("was rolled back"));
+    assert!(wait_until(|| state(&host, "p-app-1") == "running"));
+}

@@ -144,6 +144,11 @@ fn a_created_container_may_be_started_or_removed_by_hand() {
     run(&host, "up -d");
     assert_eq!(run(&host, "inspect -f {{.State.StartedAt}} p-a-1"), started);
     run(&host, "exec p-b-1 true");
+
+    run(&host, "rm -f p-b-1");
+    assert!(wait_until(|| run(&host, "compose create --dry-run").contains("it was removed")));
+    run(&host, "compose create");
+    assert_eq!(run(&host, "inspect -f {{.State.Status}} p-b-1"), "created");
 }
 
 #[test]

@@ -198,8 +198,17 @@ impl ControlApi {
         }
         watcher.report_plan(planned.plan.steps).await;
         let services = planned.services;
-        let (healthy, limit) = (options.wait, options.wait_timeout);
-        self.watch_up(&mut watcher, &services, healthy, limit).await?;
+        if let Err(OperationFailure(cause)) =
+            self.watch_up(&mut watcher, &services, options.wait, options.wait_timeout).await
+        {
+            // A dependent may notice a bad release before that is rolled back.
+            let verdict = self.await_verdicts(&mut watcher, &services).await;
+            return Err(OperationFailure(match verdict {
+                Err(OperationFailure(rollback)) if rollback != cause => format!("{cause}\n{rollback}"),
+                _ => cause,
+            }));
+        }
+
         watcher.watch_until(|tables, _| all_gone(tables, &removed)).await?;
         self.await_verdicts(&mut watcher, &services).await?;
         self.report_ready(&services, events).await;

@@ -268,8 +268,9 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let changed = hash != there.spec_hash;
     let replaces_all = changed && replacement.kept.is_empty();
     spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
+    let was_removed = tasks.values().any(|task| planner.known.lacks_container_of(task));
     let adds_containers =
-        replacement.kept.len() < slots(spec.mode) as usize && is_on_one_machine(planner.tables, &spec);
+        (was_removed || replacement.kept.len() < slots(spec.mode) as usize) && is_on_one_machine(planner.tables, &spec);
     if (replaces_all || adds_containers) && !running {
         spec.lifecycle = ServiceLifecycle::Created;
     }
@@ -371,6 +372,12 @@ fn containers(
                 PlanAction::Recreate,
                 replacement.cause.as_deref().unwrap_or("the definition changed"),
             );
+        } else if !running
+            && service.spec.lifecycle == ServiceLifecycle::Created
+            && planner.known.lacks_container_of(task)
+        {
+            steps.add(slot, slot, PlanAction::Create, "it was removed");
+            planner.planned.writes.end.push(task.id.clone());
         } else if running && job && state == TaskState::Complete {
             steps.add(slot, slot, PlanAction::Keep, "it has completed");
         } else if running && state.is_final() || state == TaskState::Rejected {
