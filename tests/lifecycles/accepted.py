@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 
 from differences import Difference, Outcome
-from model import Service, Step
+from model import Service, Step, dependencies
 from order import selected_project
 
 
@@ -92,16 +92,18 @@ def awaited_service_without_replicas(found: Difference) -> bool:
 def updated_as_configured(found: Difference) -> bool:
     # During an overlap, the new container needs another name, and the old one outlasts other services' starts.
     for name, service in found.step.project.items():
-        if service.keys.get("deploy.update_config") != {"order": "start-first"} or service.named_volume:
+        before = found.outcome.before.values(name, "state")
+        is_only_writer = service.named_volume and len(before) == 1
+        if "deploy.update_config" not in service.keys or is_only_writer:
             continue
+
+        starts_first = service.keys["deploy.update_config"] == {"order": "start-first"}
         if found.hoist == [f"started while the old {name} ran"]:
-            return True
-        if (found.subject, found.aspect) == (name, "name") and "running" in found.outcome.before.values(name, "state"):
+            return starts_first or len(before) > 1 or name == found.subject
+        if starts_first and (found.subject, found.aspect) == (name, "name") and "running" in before:
             return [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist] == found.docker
 
-    overlapped = found.hoist == [f"started while the old {found.subject} ran"]
-    only_writer = found.service.named_volume and len(found.outcome.before.values(found.subject, "state")) == 1
-    return overlapped and "deploy.update_config" in found.service.keys and not only_writer
+    return False
 
 
 def awaited_possible_rollback(found: Difference) -> bool:
@@ -112,9 +114,46 @@ def awaited_possible_rollback(found: Difference) -> bool:
 
 
 def rolled_back(found: Difference) -> bool:
-    docker, hoist, before = found.outcome.docker, found.outcome.hoist, found.outcome.before
-    restored = "running" in before.values(found.subject, "state") and f'"{found.subject}" was rolled' in hoist.output
-    return restored and docker.values("project", "exit") == ["failure"]
+    names = (
+        [found.subject, *dependencies(found.step.project, found.subject)] if found.subject in found.step.project else []
+    )
+    restored = any(f'"{name}" was rolled' in found.outcome.hoist.output for name in names)
+    return restored and found.outcome.docker.values("project", "exit") == ["failure"]
+
+
+def replaced_unhealthy_container(found: Difference) -> bool:
+    gates = [step for step in found.outcome.history if step.program in ("close_gate", "open_gate")]
+    is_unhealthy = bool(gates) and (gates[-1].program, gates[-1].targets) == ("close_gate", (found.subject,))
+    was_healthy = "healthy" in found.outcome.before.values(found.subject, "health")
+    return is_unhealthy and was_healthy and found.step is gates[-1] and "deploy.restart_policy" in found.service.keys
+
+
+def scaled_by_file(found: Difference) -> bool:
+    return follows_from_recreation(found, changed_only_replicas, by_hoist=False)
+
+
+def changed_only_replicas(outcome: Outcome, name: str) -> bool:
+    """Docker's digest counts a section `deploy` even if that has nothing but `replicas`."""
+    versions = [step.project[name] for step in outcome.history if name in step.project]
+    sections = {tuple(key for key in service.keys if key.startswith("deploy.")) for service in versions}
+    is_forced = bool({"--force-recreate", "-V"} & set(outcome.step.flags)) and name in (outcome.step.targets or [name])
+    return {(), ("deploy.replicas",)} <= sections and not is_forced
+
+
+def started_without_optional_dependency(found: Difference) -> bool:
+    optional = [name for name, dependency in found.service.depends_on.items() if not dependency.required]
+    has_failed = any(re.search(rf"-{name}-\d+: port", found.outcome.hoist.output) for name in optional)
+    return has_failed and found.aspect != "order"
+
+
+def kept_volumes_of_kept_containers(found: Difference) -> bool:
+    return found.aspect != "order" and only_docker_refused(found, "--no-recreate and --renew-anon-volumes are incomp")
+
+
+def left_out_volume_of_dependency(found: Difference) -> bool:
+    if found.aspect != "volumes" or "--no-deps" not in found.step.flags or not found.step.targets:
+        return False
+    return set(found.outcome.before.values("project", "volumes")) <= set(found.hoist) < set(found.docker)
 
 
 def reused_replica_number(found: Difference) -> bool:
@@ -124,9 +163,13 @@ def reused_replica_number(found: Difference) -> bool:
 
 def returned_replica_volume(found: Difference) -> bool:
     def returned(name: str) -> int:
-        docker, hoist, before = found.outcome.docker, found.outcome.hoist, found.outcome.before
+        docker, hoist, before = (found.outcome.docker, found.outcome.hoist, found.outcome.before)
         added = len(hoist.values(name, "state")) - len(before.values(name, "state"))
         empty = [engine.values(name, "anonymous data").count("empty") for engine in (docker, hoist)]
+        if "created" in hoist.values(name, "state") and found.step.project.get(name, Service()).anonymous_volume:
+            # Its data shows only when it starts.
+            most = max((len(earlier.values(name, "state")) for earlier in found.outcome.earlier), default=0)
+            return max(0, min(added, most - len(before.values(name, "state"))))
         return empty[0] - empty[1] if 0 < empty[0] - empty[1] <= added else 0
 
     if not any("scale" in step.command or has_replicas(step) for step in found.outcome.history[:-1]):
@@ -148,15 +191,16 @@ def refused_second_writer(found: Difference) -> bool:
 
 
 def applied_changed_file(found: Difference) -> bool:
-    return follows_from_recreation(found, has_outdated_file)
+    return follows_from_recreation(found, has_outdated_file, by_hoist=True)
 
 
-def follows_from_recreation(found: Difference, has_cause: Callable[[Outcome, str], bool]) -> bool:
-    """Whether only Hoist has recreated the service, or one that it restarts with, and for the given cause."""
+def follows_from_recreation(found: Difference, has_cause: Callable[[Outcome, str], bool], by_hoist: bool) -> bool:
+    """Whether only one engine has recreated the service, or one that it restarts with, and for the given cause."""
 
     def recreated(name: str) -> bool:
         new = [engine.values(name, "container").count("new") for engine in (found.outcome.docker, found.outcome.hoist)]
-        return new[0] < new[1] and "--no-recreate" not in found.step.flags and has_cause(found.outcome, name)
+        is_one_sided = new[0] < new[1] if by_hoist else new[1] < new[0]
+        return is_one_sided and "--no-recreate" not in found.step.flags and has_cause(found.outcome, name)
 
     followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
     if not any(map(recreated, [found.subject, *followed])):
@@ -192,7 +236,12 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
         return found.aspect != "order"
 
     remaining = set(found.outcome.docker.facts) - {"project"}
-    return found.step.verb == "down" and found.aspect == "networks" and not found.docker and bool(remaining)
+    return (
+        found.step.verb == "down"
+        and found.aspect == "networks"
+        and not found.docker
+        and bool(remaining or found.step.targets)
+    )
 
 
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
@@ -215,5 +264,10 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,
     "`up` recreates a container whose secret or config has changed, so the change applies": applied_changed_file,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
-    "`down` keeps the network of remaining containers, so they can start again": kept_network_of_stopped_containers,
+    "a partial `down` keeps the network, so other containers can still use it": kept_network_of_stopped_containers,
+    "`restart_policy` replaces a container that is no longer healthy, so it recovers": replaced_unhealthy_container,
+    "adding or deleting `replicas` recreates no container, so scaling causes no downtime": scaled_by_file,
+    "a service starts although an optional dependency cannot, as the file asks": started_without_optional_dependency,
+    "`--no-recreate` wins over `-V`, so a script with both loses no data": kept_volumes_of_kept_containers,
+    "`--no-deps` creates no volume of a dependency, so none is in the way of `undelete`": left_out_volume_of_dependency,
 }

@@ -28,7 +28,7 @@ ASPECTS = [
 # These describe the step itself; the others describe the state from which the next step starts.
 TRANSIENT_ASPECTS = {"exit", "container", "named data", "anonymous data", "order"}
 # A difference in one of these lasts, but has no effect on the other aspects.
-ISOLATED_ASPECTS = {"name", "anonymous volumes", "networks"}
+ISOLATED_ASPECTS = {"name", "volumes", "anonymous volumes", "networks"}
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,6 @@ from accepted import ACCEPTED
 from daemons import Daemon
 from differences import ISOLATED_ASPECTS, TRANSIENT_ASPECTS, Difference, Outcome, differences
 from execute import Reference, Trace, execute
-from known_issues import KNOWN_ISSUES
 from model import LifeCycle
 from observe import Observation
 
@@ -18,16 +17,12 @@ DOCKER_ATTEMPTS = 3
 @dataclass
 class Verdict:
     compared_steps: int = 0
-    # The number of steps to which each accepted difference or known issue applied.
+    # The number of steps to which each accepted difference applied.
     reasons: Counter[str] = field(default_factory=Counter)
     # The differences of the first step that has any without a reason.
     unexplained: list[Difference] = field(default_factory=list)
     # Whether Hoist differed from one of Docker's runs, but not from another.
     docker_varied: bool = False
-
-    @property
-    def met_known_issue(self) -> bool:
-        return any(reason in KNOWN_ISSUES for reason in self.reasons)
 
 
 @dataclass(frozen=True)
@@ -90,4 +85,4 @@ def empty_volumes(observation: Observation) -> int:
 
 
 def reason_for(difference: Difference) -> str | None:
-    return next((reason for reason, applies in (ACCEPTED | KNOWN_ISSUES).items() if applies(difference)), None)
+    return next((reason for reason, applies in ACCEPTED.items() if applies(difference)), None)
