@@ -311,7 +311,6 @@ fn up_with_yes_recreates_a_volume_whose_options_changed() {
         assert_eq!(run(&host, "exec p-a-1 ls /d"), directory);
     }
 
-    assert!(host.hoist(&["compose", "rollback", "1"]).fails(1).contains("needs volume p_data"));
     assert!(host.path().join("one/one").exists());
     run(&host, "volume undelete p_data --as before");
     assert_eq!(run(&host, "run --rm -v before:/d busybox ls /d"), "plain");

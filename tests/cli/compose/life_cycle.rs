@@ -204,6 +204,7 @@ fn commands_act_on_the_services_and_volumes_that_they_name() {
 
     run(&host, "down -v db");
     assert_eq!(run(&host, "volume ls -q"), "p_shared");
+    assert!(host.hoist(&["compose", "rollback", "1"]).fails(1).contains("needs volume p_own"));
     run(&host, "compose start db");
 
     run(&host, "compose run -d app");

@@ -428,5 +428,5 @@ services:
     shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
 
     shop.m1("compose rm -f migrate").ok();
-    shop.shell("m1", "curl -sf --noproxy '*' -H 'Host: api.test' 127.0.0.1/passwd").ok();
+    shop.shell("m1", "curl -sf --noproxy '*' -H 'Host: api.test' 10.213.0.1/passwd").ok();
 }
