@@ -37,7 +37,7 @@ use hoist_proto::{
 use serde_json::Value;
 
 pub use host_files::{HostFile, host_files, local_file_sources};
-pub use legacy::{has_legacy_defaults, has_legacy_version};
+pub use legacy::has_legacy_defaults;
 pub use local_files::{keep_files_executable, own_paths, project_inputs, read_files, read_secret_file};
 pub use one_off::{OneOffContainer, one_off, one_off_with};
 

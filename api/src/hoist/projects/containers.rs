@@ -89,7 +89,7 @@ pub async fn list(
     Ok(Json(listed))
 }
 
-/// Describes the projects on this node by their containers, whoever has created them.
+/// Describes the projects on this node by their containers, no matter which tool has created them.
 pub(super) async fn summaries(state: &ApiState) -> Result<BTreeMap<String, ProjectSummary>, ApiError> {
     let options =
         ContainerListOptions { all: true, labels: vec![PROJECT.to_owned(), format!("{}=False", label::ONE_OFF)] };

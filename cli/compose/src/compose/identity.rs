@@ -10,8 +10,11 @@ use std::{
 
 use hoist_cli_base::Context;
 use hoist_compose::{ConfigFile, DiskFiles, FileAccess, LoadOptions, ProjectIdentity, model::MountKind};
-use hoist_convert::{has_legacy_defaults, has_legacy_version, needed_files};
-use hoist_proto::label::{CONFIG_FILES, WORKING_DIR};
+use hoist_convert::{has_legacy_defaults, needed_files};
+use hoist_proto::{
+    config_hash,
+    label::{CONFIG_FILES, WORKING_DIR},
+};
 
 use super::{
     args::ProjectArgs,
@@ -54,7 +57,7 @@ pub(super) async fn is_legacy(context: &Context, name: &str) -> bool {
     }
 
     let volumes = existing::volumes(context, name).await.unwrap_or_default();
-    volumes.iter().flat_map(|volume| &volume.labels).any(has_legacy_version)
+    volumes.iter().flat_map(|volume| &volume.labels).any(config_hash::is_legacy)
 }
 
 async fn keeps_yaml(context: &Context, args: &ProjectArgs) -> Option<bool> {
