@@ -24,6 +24,11 @@ pub enum YamlLimitError {
 /// # Errors
 /// Fails if a limit is exceeded. Syntax errors are left to the parser that follows.
 pub fn check_yaml(text: &str) -> Result<(), YamlLimitError> {
+    // The parser may scan a whole list before it reports the first value, which takes seconds for the largest files.
+    if [',', ':', '\n'].into_iter().any(|separator| text.matches(separator).nth(MAX_YAML_VALUES).is_some()) {
+        return Err(YamlLimitError::TooManyValues);
+    }
+
     let mut values = 0;
     let mut anchor_sizes = HashMap::new();
     // For each open collection: its anchor, and the number of values before it.
@@ -91,6 +96,11 @@ mod tests {
             assert_eq!(check_yaml(&level.repeat(100_000)), Err(YamlLimitError::TooDeep), "{level}");
         }
         assert_eq!(check_yaml(&format!("a: '{}'", "[".repeat(1000))), Ok(()));
+    }
+
+    #[test]
+    fn an_endless_list_is_refused_before_its_syntax_matters() {
+        assert_eq!(check_yaml(&format!("][{}", "a,".repeat(2 * MAX_YAML_VALUES))), Err(YamlLimitError::TooManyValues));
     }
 
     #[test]
