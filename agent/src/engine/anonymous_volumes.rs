@@ -75,17 +75,24 @@ impl VolumeHandover {
 
     /// Returns the volumes for a task's container, without those that were removed in the meantime.
     pub(super) fn get(&self, task: &Task) -> AnonymousVolumes {
-        let mut volumes = self.waiting().get(&self.path(task)).cloned().unwrap_or_default();
+        let mut volumes = self.sources(task).find_map(|path| self.waiting().get(&path).cloned()).unwrap_or_default();
         volumes.retain(|(_, name)| self.is_anonymous(name));
         volumes
     }
 
     /// Forgets the volumes once a container has them. A creation that fails leaves them to the next one.
     pub(super) fn forget(&self, task: &Task) {
-        let path = self.path(task);
-        if self.waiting().remove(&path).is_some() {
-            remove_file(&path);
+        for path in self.sources(task) {
+            if self.waiting().remove(&path).is_some() {
+                remove_file(&path);
+            }
         }
+    }
+
+    /// When a service changes its mode, its global task (slot 0) and its first replica succeed each other.
+    fn sources(&self, task: &Task) -> impl Iterator<Item = PathBuf> {
+        let in_other_mode = 1_u32.checked_sub(task.slot).map(|slot| self.slot_path(task.service.as_str(), slot));
+        std::iter::once(self.path(task)).chain(in_other_mode)
     }
 
     fn is_anonymous(&self, volume: &str) -> bool {

@@ -392,12 +392,17 @@ fn an_unhealthy_container_stays_once_its_attempts_are_used_up() {
 }
 
 #[test]
-fn a_service_can_change_its_mode() {
-    let host = project("");
-    for (deploy, count) in [("mode: global", 1), ("replicas: 2", 2), ("mode: global", 1), ("replicas: 0", 0)] {
-        write_project(&host, &format!("services: {{a: {{IDLE, deploy: {{{deploy}}}}}}}"));
-        run(&host, "up -d --wait --wait-timeout 60");
+fn a_service_changes_its_mode_and_keeps_its_data() {
+    let file = |deploy: &str| format!("services: {{a: {{IDLE, volumes: [/d], deploy: {{{deploy}}}}}}}");
+    let host = project(&file("mode: global"));
+    run(&host, "up -d");
+    run(&host, "exec p-a-1 touch /d/row");
+
+    for (deploy, count) in [("replicas: 2", 2), ("mode: global", 1)] {
+        write_project(&host, &file(deploy));
+        run(&host, "up -d");
         assert_eq!(run(&host, "ps -aq").lines().count(), count, "{deploy}");
+        assert_eq!(run(&host, "exec p-a-1 ls /d"), "row", "{deploy}");
     }
 }
 
