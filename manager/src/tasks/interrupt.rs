@@ -6,7 +6,7 @@ use hoist_proto::{
     id::TaskId,
     spec::{NamespaceMode, NetworkMode, Service, Task, TaskState},
 };
-use hoist_store::{StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::{DependencyState, dependency_state, depends_on, may_start};
 
@@ -37,6 +37,24 @@ pub(crate) fn first_to_stop(tables: &Tables, ids: &[TaskId]) -> Vec<TaskId> {
             .any(|other| depends_on(tables, other, &own.spec.name) && !depends_on(tables, own, &other.spec.name))
     };
     ids.iter().filter(|id| !service_of(id).is_some_and(has_to_wait)).cloned().collect()
+}
+
+/// Makes the successors of tasks that have stopped earlier wait for these, on which they depend. No node has them yet.
+pub(crate) fn hold_back_dependents(tx: &mut Tx<'_>, stopping: &[TaskId]) -> Result<(), StoreError> {
+    let mut held = Vec::new();
+    for task in stopping.iter().filter_map(|id| tx.tasks().get(id)) {
+        let Some(project) = &task.project else { continue };
+        let needs_task = |other: &&Arc<Task>| {
+            tx.services().get(&other.service).is_some_and(|service| depends_on(tx, service, &task.service_name))
+        };
+
+        let others = tx.tasks().by(RecordIndex::Project, project);
+        let unplaced =
+            others.filter(|other| other.desired == TaskState::Running && other.status.state < TaskState::Assigned);
+        held.extend(unplaced.filter(needs_task).map(|other| other.id.clone()));
+    }
+
+    held.iter().try_for_each(|id| tx.modify::<Task>(id, |task| task.desired = TaskState::Ready))
 }
 
 fn namespace_guests(tables: &Tables, owner: &Task) -> Vec<Arc<Task>> {

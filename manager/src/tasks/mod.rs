@@ -34,7 +34,7 @@ pub(crate) use dependency::{
     may_start, restarts_for, started_with, waited_for,
 };
 pub use holders::{SlotContainer, SlotHolders};
-pub(crate) use interrupt::{first_to_stop, interrupt};
+pub(crate) use interrupt::{first_to_stop, hold_back_dependents, interrupt};
 pub(crate) use lost::{
     PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
     node_with_unknown_twin, orphan_tasks, predecessor, unreachable_hint,

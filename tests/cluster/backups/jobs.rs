@@ -109,8 +109,19 @@ x-writer: &writer
   volumes: ['data:/data']
   pre_stop: [{command: "sh -c 'sleep $$DELAY; hostname >>/data/ends'"}]
 services:
-  db: {<<: *writer, hostname: db, environment: [DELAY=0]}
-  web: {<<: *writer, hostname: web, environment: [DELAY=1], depends_on: [db, cache]}
+  db:
+    <<: *writer
+    hostname: db
+    environment: [DELAY=0]
+    command: sh -c 'sleep 1; echo db >>/data/starts; touch /dev/shm/ready; exec sleep 1000'
+    healthcheck: {test: test -e /dev/shm/ready, interval: 100ms, retries: 10000}
+  migrate: {image: busybox, command: 'true', depends_on: {db: {condition: service_healthy}}}
+  web:
+    <<: *writer
+    hostname: web
+    environment: [DELAY=1]
+    command: sh -c 'echo web >>/data/starts; exec sleep 1000'
+    depends_on: {migrate: {condition: service_completed_successfully}, cache: {condition: service_started}}
   sidecar: {<<: *idle, command: httpd -f -h /etc, network_mode: 'service:db'}
   cache: *idle
 volumes: {data: {x-hoist-backup: {to: offsite, mode: stop}}}
@@ -118,4 +129,5 @@ volumes: {data: {x-hoist-backup: {to: offsite, mode: stop}}}
     );
     shell(&host, "hoist compose stop cache; hoist backup run shop_data").ok();
     wait_for_output(&host, "hoist exec shop-web-1 sh -c 'wget -qO /dev/null db/passwd && cat /data/ends'", "web\ndb\n");
+    wait_for_output(&host, "hoist exec shop-web-1 cat /data/starts", "db\nweb\ndb\nweb\n");
 }

@@ -279,6 +279,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
             let stopping = self.change(|tx, job| {
                 job.phase = BackupPhase::Copying;
                 let first = tasks::first_to_stop(tx, &plan.tasks_to_stop(tx));
+                tasks::hold_back_dependents(tx, &first)?;
                 Ok(tasks::interrupt(tx, &first)?)
             });
             stopping.await?;
