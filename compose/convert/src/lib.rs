@@ -280,8 +280,17 @@ pub fn service_name(project: &str, service: &str) -> String {
 
 /// Returns the dependencies of all services, whether their profiles are active or not.
 pub fn file_dependencies(project: &Project) -> FileDependencies {
-    let services = project.services.values().chain(project.disabled_services.values());
-    services.map(|service| (service_name(&project.name, &service.name), dependencies(project, service))).collect()
+    let services = || project.services.values().chain(project.disabled_services.values());
+    let full_name = |service: &Service| service_name(&project.name, &service.name);
+    let mut all: FileDependencies =
+        services().map(|service| (full_name(service), dependencies(project, service))).collect();
+
+    // If another tool has started the project, there is no record of a service without replicas.
+    let switched_off: Vec<String> = services().filter(|service| service.replicas() == 0).map(full_name).collect();
+    for dependency in all.values_mut().flatten() {
+        dependency.required &= !switched_off.contains(&dependency.service);
+    }
+    all
 }
 
 fn dependencies(project: &Project, service: &Service) -> Vec<ServiceDependency> {

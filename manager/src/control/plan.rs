@@ -172,7 +172,7 @@ pub(crate) fn plan(
 fn restarting_dependents(planner: &mut ProjectPlanner<'_>) {
     let tables = planner.tables;
     let is_recreated = |service: &&Service| {
-        tables.services().get(&service.id).is_some_and(|there| there.spec_hash != service.spec_hash)
+        tables.services().get(&service.id).is_none_or(|there| there.spec_hash != service.spec_hash)
     };
     let recreated: BTreeSet<String> =
         planner.planned.writes.services.iter().filter(is_recreated).map(|service| service.spec.name.clone()).collect();

@@ -9,6 +9,9 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use super::{RestartVerdict, is_held_by_pause, is_unreachable, short_name, verdict};
 
+/// A container that has exited this many times is considered to have failed to start.
+pub(crate) const MAX_STARTUP_EXITS: u32 = 3;
+
 /// The state of a dependency.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DependencyState {
@@ -55,8 +58,17 @@ pub(crate) fn dependency_state(tables: &Tables, dependency: &ServiceDependency) 
     match condition {
         // An optional dependency is waited for only as long as it can still be met.
         DependencyState::Failed(_) if !dependency.required => DependencyState::Met,
+        DependencyState::Waiting(_) if !dependency.required && keeps_exiting(tables, dependency) => {
+            DependencyState::Met
+        }
         other => other,
     }
+}
+
+fn keeps_exiting(tables: &Tables, dependency: &ServiceDependency) -> bool {
+    let tasks =
+        tables.services().named(&dependency.service).map(|service| current(tables, service)).unwrap_or_default();
+    tasks.iter().any(|task| task.status.is_restarting() && task.status.restart_count >= MAX_STARTUP_EXITS)
 }
 
 fn required_state(tables: &Tables, dependency: &ServiceDependency) -> DependencyState {

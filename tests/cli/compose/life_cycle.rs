@@ -372,6 +372,9 @@ fn a_failed_update_that_is_not_undone_starts_no_dependent_later() {
     assert!(has_health(&host, "p-db-1", "healthy"));
     let_control_plane_act(&host);
     assert_eq!(state(&host, "p-app-1"), "created");
+
+    run(&host, "up -d");
+    assert_eq!(state(&host, "p-app-1"), "running", "the pause of the update no longer matters");
 }
 
 #[test]
@@ -417,4 +420,40 @@ fn up_reports_the_rollback_of_a_dependency_that_is_unhealthy() {
     write_project(&host, &file.replace("exit 0", "exit 1"));
     assert!(host.hoist(&["up", "-d"]).fails(1).contains("was rolled back"));
     assert!(wait_until(|| state(&host, "p-app-1") == "running"));
+}
+
+#[test]
+fn an_optional_dependency_that_keeps_crashing_is_not_awaited() {
+    let host = project(
+        "services:
+  cache: {image: busybox, command: 'false', restart: always, healthcheck: {test: 'false'}}
+  app: {IDLE, depends_on: {cache: {condition: service_healthy, required: false}}}",
+    );
+    run(&host, "up -d");
+    assert_eq!(state(&host, "p-app-1"), "running");
+}
+
+#[test]
+fn an_orphan_is_not_restarted_for_a_new_dependency() {
+    let host =
+        project("services: {db: {IDLE}, old: {IDLE, depends_on: {db: {condition: service_started, restart: true}}}}");
+    run(&host, "up -d");
+    let started = run(&host, "inspect -f {{.State.StartedAt}} p-old-1");
+
+    write_project(&host, "services: {db: {IDLE, hostname: new}}");
+    run(&host, "down");
+    run(&host, "up -d");
+    let_control_plane_act(&host);
+    assert_eq!(run(&host, "inspect -f {{.State.StartedAt}} p-old-1"), started);
+}
+
+#[test]
+fn an_orphan_that_has_never_run_is_no_second_writer() {
+    let file = "services: {old: {IDLE, volumes: [data:/d]}}\nvolumes: {data: }";
+    let host = project(file);
+    run(&host, "compose create");
+
+    write_project(&host, &file.replace("old", "new"));
+    run(&host, "up -d");
+    assert_eq!([state(&host, "p-old-1"), state(&host, "p-new-1")], ["created", "running"]);
 }

@@ -9,11 +9,11 @@ use crate::{
 /// Starts a container of a service with only the labels that Docker's Compose gives it. Returns its id.
 fn run_as_compose(host: &TestHost, service: &str, number: u32) -> String {
     let hash = run(host, &format!("compose config --hash {service}")).replace(&format!("{service} "), "");
-    run_with_hash(host, service, number, &hash)
+    run_with_labels(host, service, number, &format!("config-hash={hash}"))
 }
 
-fn run_with_hash(host: &TestHost, service: &str, number: u32, hash: &str) -> String {
-    let labels = format!("project=p service={service} oneoff=False container-number={number} config-hash={hash}");
+fn run_with_labels(host: &TestHost, service: &str, number: u32, more: &str) -> String {
+    let labels = format!("project=p service={service} oneoff=False container-number={number} {more}");
     let flags: Vec<String> = labels.split(' ').map(|label| format!("-l com.docker.compose.{label}")).collect();
     let create = format!(
         "create --init --network none -v /d --name p-{service}-{number} {} busybox sleep 1000",
@@ -182,7 +182,7 @@ fn each_compose_gets_its_own_digest_and_keeps_its_container() {
     assert_ne!(of_compose_2, of_compose_5);
 
     run(&host, "down");
-    let id = run_with_hash(&host, "db", 1, &of_compose_2);
+    let id = run_with_labels(&host, "db", 1, &format!("config-hash={of_compose_2}"));
     run(&host, "up -d");
     assert_eq!(all_ids(&host), id);
 }
@@ -228,4 +228,14 @@ fn down_removes_another_composes_container_of_a_global_service() {
 
     run(&host, "down");
     assert_eq!(all_ids(&host), "");
+}
+
+#[test]
+fn start_needs_no_dependency_without_replicas() {
+    let host = project("services: {db: {IDLE, scale: 0}, app: {IDLE, depends_on: {db: {condition: service_healthy}}}}");
+    run_with_labels(&host, "app", 1, "config-hash=any depends_on=db:service_healthy:false");
+    run(&host, "stop p-app-1");
+
+    run(&host, "compose start");
+    run(&host, "exec p-app-1 true");
 }

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use hoist_proto::spec::{
     ContainerSpec, DependencyCondition, NetworkMode, PortSpec, Protocol, ResourceKind, Service, ServiceLifecycle,
-    ServiceMode, ServiceSpec,
+    ServiceMode, ServiceSpec, TaskState,
 };
 use hoist_store::{RecordIndex, Tables};
 
@@ -129,7 +129,10 @@ fn renamed_writer(planner: &ProjectPlanner<'_>) -> Option<String> {
 
     let is_running_orphan = |service: &&Arc<Service>| {
         let is_orphan = service.spec.compose.as_ref().is_some_and(|origin| !desired.known.contains(&origin.service));
-        is_orphan && tables.tasks_of(&service.id).any(|task| may_be_running(tables, task))
+        let is_only_created = service.spec.lifecycle == ServiceLifecycle::Created;
+        let mut started =
+            tables.tasks_of(&service.id).filter(|task| !is_only_created || task.desired > TaskState::Ready);
+        is_orphan && started.any(|task| may_be_running(tables, task))
     };
     for orphan in tables.services().by(RecordIndex::Project, &desired.project).filter(is_running_orphan) {
         let old = &orphan.spec.task.container;

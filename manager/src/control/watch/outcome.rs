@@ -14,8 +14,8 @@ use hoist_store::Tables;
 
 use crate::placement::{is_blocked_by, is_bound_to_nodes};
 use crate::tasks::{
-    self, DependencyState, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable, unreachable_hint,
-    verdict,
+    self, DependencyState, MAX_STARTUP_EXITS, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable,
+    unreachable_hint, verdict,
 };
 
 /// The progress of a request.
@@ -60,6 +60,7 @@ fn service_up(
     }
     if let Some(update) = &service.update
         && matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused)
+        && (update.started >= since || !has_recovered(tables, service))
     {
         return OperationProgress::Failed(format!("the update of service {name:?} is paused: {}", update.message));
     }
@@ -138,6 +139,13 @@ fn service_up(
     pending.map_or(OperationProgress::Done, OperationProgress::Pending)
 }
 
+/// Whether nothing remains of what has paused an update on one machine: no container is outdated, and none fails.
+fn has_recovered(tables: &Tables, service: &Service) -> bool {
+    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+    tasks::is_on_one_machine(tables, &service.spec)
+        && wanted.all(|task| task.spec_hash == service.spec_hash && !is_failing(task))
+}
+
 /// Returns a new task of an optional dependency whose first health checks have no result yet.
 fn starting_optional<'a>(tables: &'a Tables, dependency: &ServiceDependency, since: Timestamp) -> Option<&'a Task> {
     if dependency.required || dependency.condition != DependencyCondition::ServiceHealthy {
@@ -200,11 +208,14 @@ pub(crate) fn all_accepted(tables: &Tables, services: &[ServiceId], since: Times
 /// Returns whether a task's failure counts towards the update in progress: the orchestrator decides whether to roll
 /// back, and that is reported then.
 fn is_rolled_back(service: &Service, task: &Task) -> bool {
+    is_failing(task) && may_be_rolled_back(service)
+}
+
+fn is_failing(task: &Task) -> bool {
     let status = &task.status;
-    let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected)
+    matches!(status.state, TaskState::Failed | TaskState::Rejected)
         || status.health == HealthState::Unhealthy
-        || status.is_restarting();
-    failed && may_be_rolled_back(service)
+        || status.is_restarting()
 }
 
 fn may_be_rolled_back(service: &Service) -> bool {
@@ -387,6 +398,3 @@ fn failing(task: &Task) -> Option<String> {
 pub(crate) fn is_stuck(task: &Task) -> bool {
     task.desired > TaskState::Running && matches!(&*task.status.message, "cannot be stopped" | "cannot be removed")
 }
-
-/// A container that has exited this many times is considered to have failed to start.
-pub(super) const MAX_STARTUP_EXITS: u32 = 3;

@@ -9,7 +9,8 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::{OperationFailure, OperationProgress, ProgressWatcher, all_up, outcome::MAX_STARTUP_EXITS};
+use super::{OperationFailure, OperationProgress, ProgressWatcher, all_up};
+use crate::tasks::MAX_STARTUP_EXITS;
 use crate::tasks::short_name;
 
 /// How long a container without a healthcheck runs before it counts as up.
