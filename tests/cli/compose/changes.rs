@@ -445,7 +445,7 @@ fn rollback_to_a_deleted_release_changes_nothing() {
         run(&host, &format!("compose -f {release}/compose.yaml up -d"));
     }
 
-    std::fs::remove_dir_all(host.path().join("one")).unwrap();
+    std::fs::remove_dir_all(host.path().join("one/site")).unwrap();
     assert!(host.hoist(&["compose", "-f", "two/compose.yaml", "rollback"]).fails(1).contains("no longer exists"));
     assert_eq!(run(&host, "exec p-web-1 ls /site"), "two");
 }

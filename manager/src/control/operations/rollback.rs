@@ -80,23 +80,34 @@ impl ControlApi {
         self.follow_plan(watcher, planned, &UpOptions { wait: options.wait, ..UpOptions::default() }, events).await
     }
 
-    /// Returns a project's directory that is gone, and in whose place these services would mount empty ones.
+    /// Returns a path of a release that is gone, and in whose place these services would mount an empty directory.
     async fn deleted_release(&self, services: &[Service]) -> Option<PathBuf> {
         if self.inner.store.view(is_cluster) {
             return None;
         }
 
-        let directories: Vec<PathBuf> = services.iter().filter_map(mounted_project_directory).collect();
-        hoist_toolbox::blocking(move || directories.into_iter().find(|directory| !directory.exists())).await
+        let paths: Vec<PathBuf> = self
+            .inner
+            .store
+            .view(|tables| services.iter().flat_map(|service| files_of_release(tables, service)).collect());
+        hoist_toolbox::blocking(move || paths.into_iter().find(|path| !path.exists())).await
     }
 }
 
-fn mounted_project_directory(service: &Service) -> Option<PathBuf> {
-    let directory = PathBuf::from(&service.spec.compose.as_ref()?.working_dir);
-    let mut sources = service.spec.task.container.mounts.iter().filter_map(|mount| mount.source.as_ref());
+/// Returns the project's directory if the service gains a mount from there, and the read-only ones among those mounts.
+fn files_of_release(tables: &Tables, service: &Service) -> Vec<PathBuf> {
+    let Some(directory) = service.spec.compose.as_ref().map(|origin| Path::new(&origin.working_dir)) else {
+        return Vec::new();
+    };
+    let present = tables.services().get(&service.id).map_or(&[][..], |there| &there.spec.task.container.mounts);
 
-    let is_mounted = directory.is_absolute() && sources.any(|source| Path::new(source).starts_with(&directory));
-    is_mounted.then_some(directory)
+    let gained = service.spec.task.container.mounts.iter().filter(|mount| !present.contains(mount));
+    let needed = gained.filter_map(|mount| {
+        let source = Path::new(mount.source.as_ref()?);
+        let is_inside = directory.is_absolute() && source.starts_with(directory);
+        is_inside.then_some(if mount.read_only { source } else { directory })
+    });
+    needed.map(Path::to_owned).collect()
 }
 
 fn choose(tables: &Tables, project: &str, number: Option<u64>) -> Result<Arc<Revision>, ControlError> {
