@@ -89,6 +89,20 @@ def awaited_service_without_replicas(found: Difference) -> bool:
     return found.aspect != "order" and any(only_docker_refused(found, f"missing dependency {name}$") for name in names)
 
 
+def awaited_for_service_without_replicas(found: Difference) -> bool:
+    if (found.aspect, found.hoist) != ("exit", ["failure"]) or not (gated := gated_service(found.outcome)):
+        return False
+    dependents = [service for service in found.step.project.values() if gated in service.depends_on]
+    return any(service.keys.get("deploy.replicas") == 0 for service in dependents)
+
+
+def gated_service(outcome: Outcome) -> str | None:
+    """Returns the service that cannot become ready in this step."""
+    if outcome.step.program.startswith("interrupt"):
+        return outcome.step.program.split()[-1]
+    return next((step.targets[0] for step in outcome.history[-2:] if step.program == "close_gate"), None)
+
+
 def updated_as_configured(found: Difference) -> bool:
     # During an overlap, the new container needs another name, and the old one outlasts other services' starts.
     for name, service in found.step.project.items():
@@ -122,10 +136,9 @@ def rolled_back(found: Difference) -> bool:
 
 
 def replaced_unhealthy_container(found: Difference) -> bool:
-    gates = [step for step in found.outcome.history if step.program in ("close_gate", "open_gate")]
-    is_unhealthy = bool(gates) and (gates[-1].program, gates[-1].targets) == ("close_gate", (found.subject,))
+    is_unhealthy = found.step.program == "close_gate" and gated_service(found.outcome) == found.subject
     was_healthy = "healthy" in found.outcome.before.values(found.subject, "health")
-    return is_unhealthy and was_healthy and found.step is gates[-1] and "deploy.restart_policy" in found.service.keys
+    return is_unhealthy and was_healthy and "deploy.restart_policy" in found.service.keys
 
 
 def scaled_by_file(found: Difference) -> bool:
@@ -170,6 +183,7 @@ def returned_replica_volume(found: Difference) -> bool:
             # Its data shows only when it starts.
             most = max((len(earlier.values(name, "state")) for earlier in found.outcome.earlier), default=0)
             return max(0, min(added, most - len(before.values(name, "state"))))
+        added += before.values(name, "state").count("created")
         return empty[0] - empty[1] if 0 < empty[0] - empty[1] <= added else 0
 
     if not any("scale" in step.command or has_replicas(step) for step in found.outcome.history[:-1]):
@@ -210,7 +224,7 @@ def follows_from_recreation(found: Difference, has_cause: Callable[[Outcome, str
     states = [engine.values(found.subject, "state") for engine in (found.outcome.docker, found.outcome.hoist)]
     starts = found.step.verb != "create" and "--no-start" not in found.step.flags
     succeeded = found.outcome.docker.values("project", "exit") == ["success"]
-    return found.aspect == "container" or (states[0] != states[1] and not (starts and succeeded))
+    return found.aspect in ("container", "name") or (states[0] != states[1] and not (starts and succeeded))
 
 
 def has_outdated_file(outcome: Outcome, name: str) -> bool:
@@ -256,6 +270,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a paused container does not make a command fail halfway": met_paused_container,
     "`--scale` may name a service that is not selected, so one script serves all profiles": scaled_unselected_service,
     "a dependency with `replicas: 0` is never awaited, so it can be switched off": awaited_service_without_replicas,
+    "`up` awaits what a service without replicas needs, so that is ready": awaited_for_service_without_replicas,
     "`update_config` applies, so a service is updated without downtime": updated_as_configured,
     "`up -d` waits for an update that may roll back, so its exit code gives the result": awaited_possible_rollback,
     "`failure_action: rollback` applies, so the old release runs after a failed update": rolled_back,
