@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use hoist_proto::clock::Timestamp;
 use hoist_proto::spec::{
-    Availability, ExclusiveTasks, FailureAction, FileContent, FileMount, PortSpec, Service, ServiceSpec, Task,
-    TaskSpec, UpdateConfig, UpdateState, UpdateStatus,
+    Availability, ExclusiveTasks, FailureAction, FileContent, FileMount, PortSpec, Service, ServiceLifecycle,
+    ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState, UpdateStatus,
 };
 use hoist_store::Tables;
 
@@ -23,6 +23,9 @@ pub(crate) fn is_on_one_machine(tables: &Tables, spec: &ServiceSpec) -> bool {
 pub(crate) fn update_config(service: &Service) -> UpdateConfig {
     let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
     let chosen = service.spec.rollback.as_ref().filter(|_| rolling_back).or(service.spec.update.as_ref());
+    // Containers that are only created never take over, so an update must not wait for that.
+    let chosen = chosen.filter(|_| service.spec.lifecycle != ServiceLifecycle::Created);
+
     // Without `update_config`, all tasks are replaced together, as Compose does.
     let config =
         chosen.cloned().unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() });

@@ -457,3 +457,11 @@ fn an_orphan_that_has_never_run_is_no_second_writer() {
     run(&host, "up -d");
     assert_eq!([state(&host, "p-old-1"), state(&host, "p-new-1")], ["created", "running"]);
 }
+
+#[test]
+fn create_replaces_all_containers_of_a_rolling_update() {
+    let host = project("services: {web: {IDLE, deploy: {replicas: 2, update_config: {order: start-first}}}}");
+    run(&host, "up -d");
+    run(&host, "compose create --force-recreate");
+    assert_eq!(run(&host, "ps -a --format {{.State}}"), "created\ncreated");
+}
