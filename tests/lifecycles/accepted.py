@@ -14,6 +14,10 @@ def only_docker_refused(found: Difference, message: str) -> bool:
     return exits == ["failure", "success"] and re.search(message, docker.output) is not None
 
 
+def versions_of(outcome: Outcome, name: str) -> list[Service]:
+    return [step.project[name] for step in outcome.history if name in step.project]
+
+
 def waited_for_job(found: Difference) -> bool:
     return "--wait" in found.step.flags and found.aspect == "exit" and only_docker_refused(found, r"exited \(0\)")
 
@@ -35,15 +39,14 @@ def restarted_without_dependency(found: Difference) -> bool:
 
 
 def restarted_unselected_dependent(found: Difference) -> bool:
-    if (
-        not found.step.targets
-        or found.subject in found.step.targets
-        or found.subject not in selected_project(found.step)
-    ):
+    if found.subject not in selected_project(found.step):
         return False
 
+    # Docker's Compose restarts only the selected services, and only for a dependency that had a container.
+    is_unselected = bool(found.step.targets) and found.subject not in found.step.targets
     followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
-    replaced = any("new" in found.outcome.hoist.values(name, "container") for name in followed)
+    overlooked = [name for name in followed if is_unselected or not found.outcome.before.values(name, "state")]
+    replaced = any("new" in found.outcome.hoist.values(name, "container") for name in overlooked)
     was_running = set(found.outcome.before.values(found.subject, "state")) == {"running"}
     return replaced and was_running and (set(found.docker), set(found.hoist)) == ({"kept"}, {"started again"})
 
@@ -63,9 +66,23 @@ def removed_killed_orphan(found: Difference) -> bool:
 
 
 def scaled_without_recreation(found: Difference) -> bool:
-    docker, hoist = found.outcome.docker, found.outcome.hoist
-    new = [engine.values(found.subject, "container").count("new") for engine in (docker, hoist)]
-    return found.step.verb == "scale" and new[1] < new[0] and found.aspect not in ("state", "order")
+    def recreated_by_docker(name: str) -> bool:
+        new = [engine.values(name, "container").count("new") for engine in (found.outcome.docker, found.outcome.hoist)]
+        return new[1] < new[0]
+
+    # Docker's `scale` also gives the recreated containers empty anonymous volumes.
+    followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
+    names = list(found.step.project) if found.aspect == "anonymous volumes" else [found.subject, *followed]
+    return (
+        found.step.verb == "scale" and any(map(recreated_by_docker, names)) and found.aspect not in ("state", "order")
+    )
+
+
+def started_former_dependency(found: Difference) -> bool:
+    if found.step.verb != "start" or found.subject in found.step.project or found.aspect == "order":
+        return False
+    earlier = [service for name in found.step.project for service in versions_of(found.outcome, name)]
+    return any(found.subject in service.depends_on for service in earlier)
 
 
 def kept_finished_run(found: Difference) -> bool:
@@ -107,7 +124,8 @@ def updated_as_configured(found: Difference) -> bool:
     # During an overlap, the new container needs another name, and the old one outlasts other services' starts.
     for name, service in found.step.project.items():
         before = found.outcome.before.values(name, "state")
-        is_only_writer = service.named_volume and len(before) == 1
+        volumes = {earlier.named_volume for earlier in versions_of(found.outcome, name)}
+        is_only_writer = service.named_volume and len(volumes) == len(before) == 1
         if "deploy.update_config" not in service.keys or is_only_writer:
             continue
 
@@ -147,7 +165,7 @@ def scaled_by_file(found: Difference) -> bool:
 
 def changed_only_replicas(outcome: Outcome, name: str) -> bool:
     """Docker's digest counts a section `deploy` even if that has nothing but `replicas`."""
-    versions = [step.project[name] for step in outcome.history if name in step.project]
+    versions = versions_of(outcome, name)
     sections = {tuple(key for key in service.keys if key.startswith("deploy.")) for service in versions}
     is_forced = bool({"--force-recreate", "-V"} & set(outcome.step.flags)) and name in (outcome.step.targets or [name])
     return {(), ("deploy.replicas",)} <= sections and not is_forced
@@ -250,6 +268,10 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
         return found.aspect != "order"
 
     remaining = set(found.outcome.docker.facts) - {"project"}
+    for step in found.outcome.history:
+        orphans = {name: service for name, service in step.project.items() if name not in found.step.project}
+        remaining |= {name for name, service in orphans.items() if service.keys.get("deploy.replicas") == 0}
+
     return (
         found.step.verb == "down"
         and found.aspect == "networks"
@@ -261,8 +283,9 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up --wait` accepts a service that exits with 0, so a project with a migration can be awaited": waited_for_job,
     "`start` creates a removed container again, so the project is complete": started_removed_container,
+    "`start` starts an orphan on which a container depends, so that works as before": started_former_dependency,
     "`restart` restarts the containers that exist, also if a dependency has none": restarted_without_dependency,
-    "`up SERVICE` restarts running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
+    "`up` restarts all running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
     "`up` fails before it changes anything if an orphan has the port": refused_port_of_orphan,
     "`kill --remove-orphans` removes the orphans, as the flag says": removed_killed_orphan,
     "`scale` recreates no container, so scaling causes no downtime": scaled_without_recreation,
