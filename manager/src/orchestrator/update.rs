@@ -38,9 +38,13 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     let mut busy = 0_u32;
     let mut monitored = false;
     let config = update_config(service);
+    let shrinks_later = slots.iter().any(|slot| !slot.wanted) && context.replaces_later(service);
+
     for slot in &slots {
         if !slot.wanted {
-            vacate(context, service, slot);
+            if !shrinks_later {
+                vacate(context, service, slot);
+            }
             continue;
         }
         if slot.is_on_lost_node(tables) {

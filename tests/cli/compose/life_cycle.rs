@@ -465,3 +465,13 @@ fn create_replaces_all_containers_of_a_rolling_update() {
     run(&host, "compose create --force-recreate");
     assert_eq!(run(&host, "ps -a --format {{.State}}"), "created\ncreated");
 }
+
+#[test]
+fn services_that_are_scaled_away_end_in_order() {
+    let host = logging_project(THROUGH_MIGRATION);
+    run(&host, "up -d");
+    take_log(&host, 2);
+
+    run(&host, "up -d --scale db=0 --scale app=0");
+    assert_eq!(take_log(&host, 2), "app-down db-down");
+}

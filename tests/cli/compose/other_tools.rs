@@ -239,3 +239,16 @@ fn start_needs_no_dependency_without_replicas() {
     run(&host, "compose start");
     run(&host, "exec p-app-1 true");
 }
+
+#[test]
+fn down_keeps_the_network_of_another_composes_orphan() {
+    let host = project("services: {app: {IDLE}}");
+    run(&host, "network create --label com.docker.compose.project=p p_default");
+    let labels = ["project=p", "service=old", "container-number=1", "oneoff=False", "config-hash=any"];
+    let flags = labels.map(|label| format!("-l com.docker.compose.{label}")).join(" ");
+    run(&host, &format!("create --name p-old-1 --network p_default {flags} busybox true"));
+
+    for command in ["up -d", "down", "start -a p-old-1"] {
+        run(&host, command);
+    }
+}

@@ -204,6 +204,12 @@ pub(super) fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Optio
     })
 }
 
+/// A service of another tool may have been recorded before its network, and then has only the name of that.
+fn is_on(service: &Service, network: &ClusterNetwork) -> bool {
+    let task = &service.spec.task;
+    task.networks.contains(&network.id) || task.container.networks.iter().any(|own| own.network == network.spec.name)
+}
+
 fn name_in_file(service: &Service) -> String {
     pre_start::owner(service).map_or(short_name(service), String::as_str).to_owned()
 }
@@ -285,8 +291,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     if !options.services.is_empty() {
         return Ok(going);
     }
-    for network in networks.iter().filter(|network| !staying.iter().any(|s| s.spec.task.networks.contains(&network.id)))
-    {
+    for network in networks.iter().filter(|network| !staying.iter().any(|service| is_on(service, network))) {
         let resource = format!("Network {}", network.spec.name);
         if let Some(user) = other_user(tx, |task| task.networks.contains(&network.id)) {
             going.shared.push((resource, user));
