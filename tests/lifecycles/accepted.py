@@ -51,6 +51,18 @@ def restarted_unselected_dependent(found: Difference) -> bool:
     return replaced and was_running and (set(found.docker), set(found.hoist)) == ({"kept"}, {"started again"})
 
 
+def kept_dependent_running(found: Difference) -> bool:
+    if found.step.verb != "create" and "--no-start" not in found.step.flags:
+        return False
+
+    followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
+    replaced = any("new" in found.outcome.docker.values(name, "container") for name in followed)
+    kept = found.outcome.docker.values(found.subject, "container") == found.outcome.hoist.values(
+        found.subject, "container"
+    )
+    return replaced and kept and "running" in found.outcome.hoist.values(found.subject, "state")
+
+
 def refused_port_of_orphan(found: Difference) -> bool:
     docker, hoist = found.outcome.docker, found.outcome.hoist
     refused = "is already published by service" in hoist.output and not hoist.events
@@ -132,7 +144,7 @@ def updated_as_configured(found: Difference) -> bool:
         starts_first = service.keys["deploy.update_config"] == {"order": "start-first"}
         if found.hoist == [f"started while the old {name} ran"]:
             return starts_first or len(before) > 1 or name == found.subject
-        if starts_first and (found.subject, found.aspect) == (name, "name") and "running" in before:
+        if starts_first and (found.subject, found.aspect) == (name, "name") and before:
             return [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist] == found.docker
 
     return False
@@ -264,7 +276,7 @@ def removed_inherited_volume(found: Difference) -> bool:
 
 
 def kept_network_of_stopped_containers(found: Difference) -> bool:
-    if only_docker_refused(found, "network [0-9a-f]+ not found"):
+    if only_docker_refused(found, r"network \S+ not found"):
         return found.aspect != "order"
 
     remaining = set(found.outcome.docker.facts) - {"project"}
@@ -286,6 +298,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`start` starts an orphan on which a container depends, so that works as before": started_former_dependency,
     "`restart` restarts the containers that exist, also if a dependency has none": restarted_without_dependency,
     "`up` restarts all running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
+    "`create` stops no dependent before its new dependency starts, so it serves on": kept_dependent_running,
     "`up` fails before it changes anything if an orphan has the port": refused_port_of_orphan,
     "`kill --remove-orphans` removes the orphans, as the flag says": removed_killed_orphan,
     "`scale` recreates no container, so scaling causes no downtime": scaled_without_recreation,
