@@ -144,6 +144,11 @@ def updated_as_configured(found: Difference) -> bool:
         starts_first = service.keys["deploy.update_config"] == {"order": "start-first"}
         if found.hoist == [f"started while the old {name} ran"]:
             return starts_first or len(before) > 1 or name == found.subject
+        if starts_first and found.step.verb == "up" and found.hoist == [f"stopped before {name}"]:
+            return True
+        is_completed = found.step.program.startswith("interrupt") and "running" in before
+        if starts_first and is_completed and found.subject == name and found.aspect not in ("order", "name"):
+            return set(found.outcome.docker.values(name, "state")) == {"created"}
         if starts_first and (found.subject, found.aspect) == (name, "name") and before:
             return [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist] == found.docker
 
