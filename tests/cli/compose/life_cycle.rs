@@ -302,6 +302,10 @@ fn start_takes_along_the_dependencies_that_the_file_has_now() {
     );
     run(&host, "compose start a");
     assert_eq!(["p-a-1", "p-b-1", "p-c-1"].map(|name| state(&host, name)), ["running", "created", "running"]);
+
+    write_project(&host, "services: {b: {IDLE}, new: {IDLE, depends_on: [b]}}");
+    run(&host, "compose start new");
+    assert_eq!(state(&host, "p-b-1"), "running");
 }
 
 #[test]

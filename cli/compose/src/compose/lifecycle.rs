@@ -14,7 +14,7 @@ use hoist_cli_base::{
     progress::{ProgressBoard, ProgressStatus},
 };
 use hoist_cli_engine::{prompt::confirm, unresponsive::StopTimer};
-use hoist_compose::model::{MountKind, Project};
+use hoist_compose::model::{DependencySelection, MountKind, Project};
 use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
 use serde::Serialize;
 
@@ -206,7 +206,7 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
     }
 
     // Without any container, the control plane reports that there is no such project.
-    let services = match created_services(context, &known, &start.services).await? {
+    let services = match created_services(context, &known, &with_dependencies(&known, &start.services)).await? {
         Some(services) => services,
         None if created_services(context, &known, &[]).await?.is_none() => start.services.clone(),
         None => Vec::new(),
@@ -448,6 +448,13 @@ pub async fn change(
         stop.explain_project(context, project).await;
     }
     Ok(Exit::OK)
+}
+
+/// Adds what the named services need. The control plane could not tell that for one without a container.
+fn with_dependencies(known: &ResolvedProject, names: &[String]) -> Vec<String> {
+    let project = known.project.clone().filter(|_| !names.is_empty());
+    let selected = project.and_then(|project| project.with_services(names, DependencySelection::WithDependencies).ok());
+    selected.map_or_else(|| names.to_vec(), |selected| selected.services.into_keys().collect())
 }
 
 fn own_volume_names(project: &Project) -> Vec<String> {
