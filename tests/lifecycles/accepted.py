@@ -297,6 +297,16 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
     )
 
 
+def kept_for_inactive_service(found: Difference) -> bool:
+    if found.step.verb != "down" or found.aspect not in ("volumes", "networks"):
+        return False
+
+    inactive = [service for name, service in found.step.project.items() if name not in selected_project(found.step)]
+    idle = [service for service in inactive if service.keys.get("deploy.replicas") == 0]
+    needed = {service.named_volume if found.aspect == "volumes" else "default" for service in idle}
+    return set(found.hoist) ^ set(found.docker) <= needed & set(found.hoist)
+
+
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up --wait` accepts a service that exits with 0, so a project with a migration can be awaited": waited_for_job,
     "`start` creates a removed container again, so the project is complete": started_removed_container,
@@ -320,6 +330,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,
     "`up` recreates a container whose secret or config has changed, so the change applies": applied_changed_file,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
+    "`down -v` spares an inactive service also without replicas, so its data is kept": kept_for_inactive_service,
     "a partial `down` keeps the network, so other containers can still use it": kept_network_of_stopped_containers,
     "`restart_policy` replaces a container that is no longer healthy, so it recovers": replaced_unhealthy_container,
     "adding or deleting `replicas` recreates no container, so scaling causes no downtime": scaled_by_file,
