@@ -34,6 +34,11 @@ def started_removed_container(found: Difference) -> bool:
     return removed and bool(created) and (found.subject in created or found.aspect == "anonymous volumes")
 
 
+def had_nothing_to_start(found: Difference) -> bool:
+    is_empty = set(found.outcome.docker.facts) == {"project"}
+    return found.step.verb == "start" and is_empty and "no such project" in found.outcome.hoist.output
+
+
 def restarted_without_dependency(found: Difference) -> bool:
     return found.step.verb == "restart" and only_docker_refused(found, "is missing dependency")
 
@@ -105,7 +110,7 @@ def kept_finished_run(found: Difference) -> bool:
 
 
 def met_paused_container(found: Difference) -> bool:
-    return found.aspect != "order" and only_docker_refused(found, "cannot start a paused container")
+    return found.aspect != "order" and only_docker_refused(found, "cannot start a paused container|is not paused")
 
 
 def scaled_unselected_service(found: Difference) -> bool:
@@ -137,7 +142,8 @@ def updated_as_configured(found: Difference) -> bool:
     for name, service in found.step.project.items():
         before = found.outcome.before.values(name, "state")
         volumes = {earlier.named_volume for earlier in versions_of(found.outcome, name)}
-        is_only_writer = service.named_volume and len(volumes) == len(before) == 1
+        after = found.outcome.hoist.values(name, "state")
+        is_only_writer = service.named_volume and len(volumes) == len(before) == len(after) == 1
         if "deploy.update_config" not in service.keys or is_only_writer:
             continue
 
@@ -298,19 +304,26 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
 
 
 def kept_for_inactive_service(found: Difference) -> bool:
+    if found.aspect == "named data" and "empty" in found.docker and "empty" not in found.hoist:
+        downs = [step for step in found.outcome.history if step.verb == "down" and "-v" in step.flags]
+        return any(service.named_volume == found.service.named_volume for step in downs for service in spared_by(step))
     if found.step.verb != "down" or found.aspect not in ("volumes", "networks"):
         return False
 
-    inactive = [service for name, service in found.step.project.items() if name not in selected_project(found.step)]
-    idle = [service for service in inactive if service.keys.get("deploy.replicas") == 0]
-    needed = {service.named_volume if found.aspect == "volumes" else "default" for service in idle}
+    needed = {service.named_volume if found.aspect == "volumes" else "default" for service in spared_by(found.step)}
     return set(found.hoist) ^ set(found.docker) <= needed & set(found.hoist)
+
+
+def spared_by(down: Step) -> list[Service]:
+    inactive = [service for name, service in down.project.items() if name not in selected_project(down)]
+    return [service for service in inactive if service.keys.get("deploy.replicas") == 0]
 
 
 ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up --wait` accepts a service that exits with 0, so a project with a migration can be awaited": waited_for_job,
     "`start` creates a removed container again, so the project is complete": started_removed_container,
     "`start` starts an orphan on which a container depends, so that works as before": started_former_dependency,
+    "`start` fails for a project that is down, so a script notices that nothing runs": had_nothing_to_start,
     "`restart` restarts the containers that exist, also if a dependency has none": restarted_without_dependency,
     "`up` restarts all running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
     "`create` stops no dependent before its new dependency starts, so it serves on": kept_dependent_running,
@@ -318,7 +331,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`kill --remove-orphans` removes the orphans, as the flag says": removed_killed_orphan,
     "`scale` recreates no container, so scaling causes no downtime": scaled_without_recreation,
     "`up --remove-orphans` keeps the containers of `run`, so their logs survive": kept_finished_run,
-    "a paused container does not make a command fail halfway": met_paused_container,
+    "whether a container is paused does not make a command fail halfway": met_paused_container,
     "`--scale` may name a service that is not selected, so one script serves all profiles": scaled_unselected_service,
     "a dependency with `replicas: 0` is never awaited, so it can be switched off": awaited_service_without_replicas,
     "`up` awaits what a service without replicas needs, so that is ready": awaited_for_service_without_replicas,
