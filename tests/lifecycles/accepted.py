@@ -52,6 +52,13 @@ def restarted_unselected_dependent(found: Difference) -> bool:
     followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
     overlooked = [name for name in followed if is_unselected or not found.outcome.before.values(name, "state")]
     replaced = any("new" in found.outcome.hoist.values(name, "container") for name in overlooked)
+
+    # The restart is put off for as long as another dependency is stopped.
+    for earlier in reversed(found.outcome.earlier):
+        if set(earlier.values(found.subject, "container")) != {"kept"}:
+            break
+        replaced |= any("new" in earlier.values(name, "container") for name in followed)
+
     was_running = set(found.outcome.before.values(found.subject, "state")) == {"running"}
     return replaced and was_running and (set(found.docker), set(found.hoist)) == ({"kept"}, {"started again"})
 
