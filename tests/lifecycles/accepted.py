@@ -97,9 +97,8 @@ def scaled_without_recreation(found: Difference) -> bool:
     # Docker's `scale` also gives the recreated containers empty anonymous volumes.
     followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
     names = list(found.step.project) if found.aspect == "anonymous volumes" else [found.subject, *followed]
-    return (
-        found.step.verb == "scale" and any(map(recreated_by_docker, names)) and found.aspect not in ("state", "order")
-    )
+    is_consequence = found.aspect not in ("state", "order") or set(found.hoist) == {"paused"}
+    return found.step.verb == "scale" and any(map(recreated_by_docker, names)) and is_consequence
 
 
 def started_former_dependency(found: Difference) -> bool:
