@@ -85,6 +85,9 @@ def removed_killed_orphan(found: Difference) -> bool:
     step = found.step
     if step.verb != "kill" or "--remove-orphans" not in step.flags or step.targets:
         return False
+    if found.subject in step.project and found.subject not in selected_project(step):
+        return found.hoist == found.outcome.before.values(found.subject, found.aspect)
+
     orphan = found.subject not in step.project or found.service.file != step.file
     return orphan and found.aspect == "state" and not found.hoist
 
@@ -334,7 +337,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up` restarts all running dependents with `restart: true`, so they reconnect": restarted_unselected_dependent,
     "`create` stops no dependent before its new dependency starts, so it serves on": kept_dependent_running,
     "`up` fails before it changes anything if an orphan has the port": refused_port_of_orphan,
-    "`kill --remove-orphans` removes the orphans, as the flag says": removed_killed_orphan,
+    "`kill --remove-orphans` removes the orphans and spares inactive profiles, as the flag says": removed_killed_orphan,
     "`scale` recreates no container, so scaling causes no downtime": scaled_without_recreation,
     "`up --remove-orphans` keeps the containers of `run`, so their logs survive": kept_finished_run,
     "whether a container is paused does not make a command fail halfway": met_paused_container,
