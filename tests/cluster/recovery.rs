@@ -2,6 +2,7 @@
 
 mod files;
 mod guide;
+mod interrupted;
 mod outdated;
 mod restored_data;
 mod sessions;

@@ -27,7 +27,7 @@ enum WriterRole {
 
 impl TaskDriver {
     /// Returns how to go on if a container that this one replaces can still write to its data.
-    pub(super) fn wait_for_other_writers(&mut self, task: &Task) -> Option<NextStep> {
+    pub(super) async fn wait_for_other_writers(&mut self, task: &Task) -> Option<NextStep> {
         let container = self.container.as_ref().filter(|_| ClaimScope::of_task(task) != ClaimScope::Nothing)?;
         let writers = self.machine().other_writers(&container.id, &|id| self.worker.inner.starting.contains(id));
         let mut roles = writers.iter().map(|writer| (writer, self.role_of(writer, task)));
@@ -36,8 +36,7 @@ impl TaskDriver {
         let since = *self.waits_for_writer_since.get_or_insert_with(Instant::now);
         if role == WriterRole::Abandoned && since.elapsed() >= UNASSIGNED_WRITER_TIMEOUT {
             let why = format!("container {0} still writes to its data; stop it with \"hoist stop {0}\"", writer.name);
-            self.fail(TaskState::Rejected, "cannot be started", why);
-            return Some(NextStep::Again);
+            return Some(self.reject(task, "cannot be started", why).await);
         }
 
         self.report(TaskState::Ready, &format!("waiting until container {} no longer writes to its data", writer.name));

@@ -164,6 +164,11 @@ impl TaskDriver {
                 self.report(TaskState::Accepted, "accepted by the node");
                 NextStep::Again
             }
+            // The saved state lags behind, so such a task may have run before a reboot, and may have moved since.
+            state if state < TaskState::Running && !self.worker.is_confirmed() => {
+                self.worker.wait_until_confirmed().await;
+                NextStep::Again
+            }
             TaskState::Accepted | TaskState::Preparing if self.waits_for_container(task) => {
                 NextStep::Pause(PREDECESSOR_POLL_INTERVAL)
             }
@@ -173,16 +178,11 @@ impl TaskDriver {
                     Ok(()) => self.report_ready(task).await,
                     // The desired state has changed meanwhile; the next step handles it.
                     Err(None) => {}
-                    Err(Some(error)) => self.fail(TaskState::Rejected, "cannot be prepared", error),
+                    Err(Some(error)) => return self.reject(task, "cannot be prepared", error).await,
                 }
                 NextStep::Again
             }
             TaskState::Ready if task.desired < TaskState::Running => NextStep::Wait,
-            // The saved state lags behind, so such a task may have run before a reboot, and may have moved since.
-            TaskState::Ready | TaskState::Starting if !self.worker.is_confirmed() => {
-                self.worker.wait_until_confirmed().await;
-                NextStep::Again
-            }
             // After a power cut, the restart policy would start a container that the agent does not know, and so would
             // never stop when its task has moved.
             TaskState::Ready if !self.saved.is_cancelled() && self.worker.inner.records.data_path().is_some() => {
@@ -191,7 +191,7 @@ impl TaskDriver {
                 NextStep::Again
             }
             TaskState::Ready if self.waits_for_predecessor(task) => NextStep::Pause(PREDECESSOR_POLL_INTERVAL),
-            TaskState::Ready => match self.wait_for_other_writers(task) {
+            TaskState::Ready => match self.wait_for_other_writers(task).await {
                 Some(next) => next,
                 None => self.start(task).await,
             },
@@ -266,8 +266,7 @@ impl TaskDriver {
         if task.is_on_trial
             && let Err(error) = self.machine().withhold_ports(&container.id, true).await
         {
-            self.fail(TaskState::Rejected, "cannot be started", error);
-            return NextStep::Again;
+            return self.reject(task, "cannot be started", error).await;
         }
 
         let started = self.machine().start(&container.id).await;
@@ -280,15 +279,14 @@ impl TaskDriver {
             }
             Err(ContainerStartError::NotStarted { why, exit_code, lacks_devices }) => {
                 (self.status.exit_code, self.status.lacks_devices) = (exit_code, lacks_devices);
-                self.fail(TaskState::Rejected, "cannot be started", why);
-                NextStep::Again
+                self.reject(task, "cannot be started", why).await
             }
         }
     }
 
     /// Returns whether an earlier agent started the container, which may have exited since. Whether the task runs again
     /// is then up to the manager.
-    fn has_started(&self, task: &Task, seen: &ObservedContainer) -> bool {
+    pub(super) fn has_started(&self, task: &Task, seen: &ObservedContainer) -> bool {
         // A project's container may have exited earlier, while it belonged to the slot's previous task.
         let for_this_task = task.project.is_none() || seen.started.is_some_and(|at| at >= self.status.at);
         seen.status.state > TaskState::Starting && for_this_task

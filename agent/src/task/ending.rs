@@ -8,7 +8,7 @@ use hoist_proto::{
 };
 
 use super::{
-    ObservedContainer,
+    ObservedContainer, TaskContainer,
     driver::{NextStep, TaskDriver},
 };
 
@@ -61,6 +61,38 @@ impl TaskDriver {
         if !cancel.is_cancelled() {
             self.worker.reports().forget(&task.id);
         }
+    }
+
+    /// Gives up a task that cannot start. The managers try again, perhaps on another node, and no later step stops the
+    /// container of a task that has ended. So the restart policy must be left with nothing to start.
+    pub(super) async fn reject(&mut self, task: &Task, message: &str, error: String) -> NextStep {
+        if self.container.is_none()
+            && let Some(container) = self.find_unsaved_container(task).await
+        {
+            // It has run here, and without managers nothing would take its place.
+            if !self.worker.inner.withdrawals.has_session() {
+                return self.retry_later(message, error);
+            }
+            self.container = Some(container);
+        }
+
+        if let Some(container) = &self.container
+            && let Err(error) = self.machine().stop(&container.id, task).await
+        {
+            return self.retry_later("cannot be stopped", error);
+        }
+
+        self.fail(TaskState::Rejected, message, error);
+        NextStep::Again
+    }
+
+    /// Returns the container that an earlier agent started before it had saved that, if it runs or is due to restart.
+    async fn find_unsaved_container(&self, task: &Task) -> Option<TaskContainer> {
+        let container = self.find_container(task).await?;
+        let seen = self.machine().look(&container.id, &self.status).await?;
+
+        let runs_for_task = seen.is_up && self.has_started(task, &seen);
+        (runs_for_task || seen.status.is_restarting()).then_some(container)
     }
 
     pub(super) async fn shut_down(&mut self, task: &Task) -> NextStep {
@@ -126,8 +158,9 @@ impl TaskDriver {
             && let Some(container) = &self.container
             && (requests.is_some() || self.worker.inner.records.is_service_backend(task))
         {
-            // After a reboot it has no connections, and its restart policy could start it during the wait.
-            if self.machine().look(&container.id, &self.status).await.is_some_and(|seen| seen.status.interrupted) {
+            // Between two runs it has no connections, and its restart policy could start it during the wait.
+            let seen = self.machine().look(&container.id, &self.status).await;
+            if seen.is_some_and(|seen| seen.status.interrupted || seen.status.is_restarting()) {
                 return;
             }
 

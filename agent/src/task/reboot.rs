@@ -49,13 +49,6 @@ impl TaskDriver {
         if !self.worker.inner.withdrawals.has_session() {
             return self.retry_later("cannot be started", error);
         }
-        // The managers try again, perhaps on another node, so the restart policy must not start it here.
-        if let Some(container) = &self.container
-            && let Err(error) = self.machine().stop(&container.id, task).await
-        {
-            return self.retry_later("cannot be stopped", error);
-        }
-        self.fail(TaskState::Rejected, "cannot be started", error);
-        NextStep::Again
+        self.reject(task, "cannot be started", error).await
     }
 }

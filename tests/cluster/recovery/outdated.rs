@@ -1,6 +1,6 @@
 //! Machines that return with an outdated state, an old certificate or another address.
 
-use super::{guide::join_again, replace_disk, wait_for_node};
+use super::{guide::join_again, interrupted::assert_starts_nothing, replace_disk, wait_for_node};
 use crate::support::{
     shop::{DATABASE_YAML, ShopLab},
     wait_until,
@@ -194,7 +194,7 @@ fn an_old_copy_of_a_disk_does_not_take_the_place_of_its_original() {
     shop.lab(&["kill", "w1"]).ok();
     shop.wait_until_down("w1");
 
-    shop.lab(&["start", "w2"]).ok();
+    assert_starts_nothing(&shop, "w2");
     shop.wait_for("w2", "info -f '{{.Swarm.Error}}'", "old copy");
     shop.lab(&["start", "w1"]).ok();
     assert_eq!([shop.rows(), shop.at("w2", "ps -q").ok()], ["later\n", ""]);

@@ -19,7 +19,8 @@ const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(60);
 /// A run of at least this length resets the restart delay.
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(10);
-const AGENT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a new engine leaves the containers of tasks to the agent.
+pub(super) const AGENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl EngineInner {
     /// Monitors a running container until it exits.

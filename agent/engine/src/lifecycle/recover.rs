@@ -11,7 +11,7 @@ use hoist_proto::spec::{MountKind, RestartPolicy};
 use hoist_runtime::supervisor::{SupervisorReply, SupervisorRequest};
 use hoist_toolbox::damage;
 
-use super::end::wants_restart;
+use super::end::{AGENT_TIMEOUT, wants_restart};
 use super::start::{remove_cgroup, remove_run_dir};
 use crate::Result;
 use crate::container::{ContainerHandle, STATE_FILE, make_private, read_json};
@@ -204,8 +204,10 @@ async fn settle(engine: &Arc<EngineInner>, handle: &Arc<ContainerHandle>) -> Res
         _ => restarting,
     };
     if again {
+        // The agent has yet to find out whether the task has moved while its restart was due.
+        let pause = if record.belongs_to_task() { AGENT_TIMEOUT } else { Duration::ZERO };
         handle.change(|cell| cell.state.status = ContainerStatus::Restarting);
-        engine.restart_later(handle, Duration::ZERO);
+        engine.restart_later(handle, pause);
     } else if restarting {
         handle.change(|cell| cell.state.status = ContainerStatus::Exited);
     }
