@@ -352,8 +352,10 @@ impl Worker {
                         || known.signal != task.signal
                         || known.is_on_trial != task.is_on_trial;
                     *known = task.clone();
-                    // The agent's own status is newer.
-                    known.status = status;
+                    // The agent's own status is newer, unless the last agent had no time to save it.
+                    if status.state >= task.status.state {
+                        known.status = status;
+                    }
                     changed
                 });
             }

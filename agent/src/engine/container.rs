@@ -48,6 +48,10 @@ impl Containers for EngineMachine {
         self.inner.engine.withhold_ports(id, withholds).await.map_err(|error| chain(&error))
     }
 
+    fn skip_restart_delay(&self, id: &str) {
+        self.inner.engine.skip_restart_delay(id);
+    }
+
     async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
         match self.inner.engine.start(id).await {
             Ok(()) => Ok(()),

@@ -39,6 +39,11 @@ pub trait Containers: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Lets a container that is waiting for its restart have it now.
+    fn skip_restart_delay(&self, id: &str) {
+        let _ = id;
+    }
+
     /// Starts a container; succeeds if it is already running.
     async fn start(&self, id: &str) -> Result<(), ContainerStartError>;
 

@@ -35,6 +35,8 @@ pub(crate) struct TaskDriver {
     retry: Duration,
     /// When the container exited, if that was while no agent watched it.
     unwatched_exit: Option<Timestamp>,
+    /// Whether the container's restart was due when the agent started; the engine then leaves it to the agent.
+    pub(super) is_restart_held: bool,
     /// Whether the manager's signal has been sent.
     signalled: bool,
     pub(super) waits_for_writer_since: Option<tokio::time::Instant>,
@@ -63,6 +65,7 @@ impl TaskDriver {
             container: None,
             retry: INITIAL_RETRY_DELAY,
             unwatched_exit: None,
+            is_restart_held: false,
             signalled: false,
             waits_for_writer_since: None,
             left_alone,
@@ -134,6 +137,14 @@ impl TaskDriver {
         self.note_unwatched_end().await;
     }
 
+    /// Goes on from a start that the last agent has reported but not saved, so that the command does not run twice.
+    async fn catch_up(&mut self, task: &Task) -> NextStep {
+        self.status = TaskStatus { state: TaskState::Running, ..task.status.clone() };
+        self.worker.reports().forget(&task.id);
+        self.reattach().await;
+        NextStep::Again
+    }
+
     /// Finds out whether the container has ended since the last agent saw it, so that no later report, whichever step
     /// makes it, counts the time since then as served.
     async fn note_unwatched_end(&mut self) {
@@ -146,6 +157,7 @@ impl TaskDriver {
             self.status.interrupted = true;
         } else if !seen.is_up || seen.status.restart_count > self.status.restart_count {
             self.unwatched_exit = seen.finished;
+            self.is_restart_held = seen.status.is_restarting();
         }
     }
 
@@ -160,13 +172,14 @@ impl TaskDriver {
             _ => {}
         }
         match state {
-            state if state < TaskState::Accepted => {
-                self.report(TaskState::Accepted, "accepted by the node");
-                NextStep::Again
-            }
             // The saved state lags behind, so such a task may have run before a reboot, and may have moved since.
             state if state < TaskState::Running && !self.worker.is_confirmed() => {
                 self.worker.wait_until_confirmed().await;
+                NextStep::Again
+            }
+            state if state < TaskState::Running && has_run(&task.status) => self.catch_up(task).await,
+            state if state < TaskState::Accepted => {
+                self.report(TaskState::Accepted, "accepted by the node");
                 NextStep::Again
             }
             TaskState::Accepted | TaskState::Preparing if self.waits_for_container(task) => {
@@ -305,6 +318,10 @@ impl TaskDriver {
         if now.interrupted && self.survives_reboot(task) {
             return self.resume(task, now.exit_code).await;
         }
+        if self.is_restart_held {
+            self.set(now);
+            return self.release_restart().await;
+        }
         if now.withholds_ports
             && !task.is_on_trial
             && let Some(container) = &self.container
@@ -429,6 +446,11 @@ impl TaskDriver {
             self.worker.note_change();
         }
     }
+}
+
+fn has_run(status: &TaskStatus) -> bool {
+    matches!(status.state, TaskState::Running | TaskState::Complete | TaskState::Failed)
+        && status.container_id.is_some()
 }
 
 async fn sleep(pause: Option<Duration>) {

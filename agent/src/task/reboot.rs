@@ -18,6 +18,20 @@ impl TaskDriver {
             }
     }
 
+    /// Lets the restart policy go on with a crashed container, unless a manager reports in time that the task has moved.
+    pub(super) async fn release_restart(&mut self) -> NextStep {
+        self.worker.wait_until_confirmed().await;
+        if self.desired.has_changed().unwrap_or(true) {
+            return NextStep::Again;
+        }
+
+        self.is_restart_held = false;
+        if let Some(container) = &self.container {
+            self.machine().skip_restart_delay(&container.id);
+        }
+        NextStep::Again
+    }
+
     /// Starts the interrupted container, unless a manager reports in time that the task has moved.
     pub(super) async fn resume(&mut self, task: &Task, exit_code: Option<i32>) -> NextStep {
         let message = "restarting after its machine went down".into();

@@ -28,6 +28,7 @@ const CONTAINER_ID: &str = "c1";
 struct FakeMachine {
     state: Mutex<TaskState>,
     started: Timestamp,
+    exit_code: Option<i32>,
     starts: AtomicUsize,
     saved: Mutex<Vec<u8>>,
 }
@@ -43,6 +44,10 @@ impl Containers for FakeMachine {
         panic!("the container was prepared before the agent's restart")
     }
 
+    fn skip_restart_delay(&self, _: &str) {
+        self.starts.fetch_add(1, Ordering::SeqCst);
+    }
+
     async fn start(&self, _: &str) -> Result<(), ContainerStartError> {
         self.starts.fetch_add(1, Ordering::SeqCst);
         *self.state.lock().unwrap() = TaskState::Running;
@@ -51,8 +56,9 @@ impl Containers for FakeMachine {
 
     async fn look(&self, _: &str, before: &TaskStatus) -> Option<ObservedContainer> {
         let state = *self.state.lock().unwrap();
-        let status = TaskStatus { state, ..before.clone() };
-        let (is_up, started) = (state == TaskState::Running, Some(self.started));
+        let status = TaskStatus { state, exit_code: self.exit_code, ..before.clone() };
+        let is_up = state == TaskState::Running && !status.is_restarting();
+        let started = Some(self.started);
         Some(ObservedContainer { status, is_up, exit_code: None, started, finished: None, unhealthy: String::new() })
     }
 
@@ -124,12 +130,13 @@ const JUST_AFTER_REQUEST: Timestamp = Timestamp::constant(1_001, 0);
 /// Starts an agent whose predecessor exited while starting a container. Returns how often the container is started now,
 /// and the task's next state.
 async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) -> (usize, TaskState) {
-    go_on_from(TaskState::Starting, container, started, project).await
+    go_on_from(TaskState::Starting, container, None, started, project).await
 }
 
 async fn go_on_from(
     state: TaskState,
     container: TaskState,
+    exit_code: Option<i32>,
     started: Timestamp,
     project: Option<&str>,
 ) -> (usize, TaskState) {
@@ -141,6 +148,7 @@ async fn go_on_from(
     let machine = Arc::new(FakeMachine {
         state: Mutex::new(container),
         started,
+        exit_code,
         starts: AtomicUsize::new(0),
         saved: Mutex::new(serde_json::to_vec(&assigned).unwrap()),
     });
@@ -177,6 +185,15 @@ async fn exited_container_is_not_restarted_after_agent_restart() {
 #[tokio::test(start_paused = true)]
 async fn a_task_that_was_saved_before_its_start_waits_for_the_managers() {
     for saved in [TaskState::Ready, TaskState::Starting] {
-        assert_eq!(go_on_from(saved, TaskState::Starting, LONG_BEFORE_REQUEST, None).await, (1, TaskState::Running));
+        assert_eq!(
+            go_on_from(saved, TaskState::Starting, None, LONG_BEFORE_REQUEST, None).await,
+            (1, TaskState::Running)
+        );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_was_due_waits_only_for_the_managers() {
+    let outcome = go_on_from(TaskState::Running, TaskState::Running, Some(1), JUST_AFTER_REQUEST, None).await;
+    assert_eq!(outcome, (1, TaskState::Running));
 }

@@ -17,6 +17,13 @@ impl Engine {
         *self.inner.cluster_data.write().unwrap_or_else(PoisonError::into_inner) = data;
     }
 
+    /// Restarts a container now, if it exists and is waiting for that. Unlike a start, this keeps its count of restarts.
+    pub fn skip_restart_delay(&self, name: &str) {
+        if let Ok(handle) = self.inner.registry.find(name) {
+            self.inner.skip_restart_delay(&handle);
+        }
+    }
+
     /// Returns the volumes and images that services and jobs need; `None` while no agent runs, as on a locked manager.
     #[hoist_toolbox::boxed]
     pub async fn resources_in_use(&self) -> Option<ResourcesInUse> {

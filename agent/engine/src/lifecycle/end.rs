@@ -172,6 +172,17 @@ impl EngineInner {
         });
     }
 
+    pub(crate) fn skip_restart_delay(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
+        let mut cell = handle.cell();
+        if cell.state.status != ContainerStatus::Restarting {
+            return;
+        }
+        std::mem::take(&mut cell.care).cancel();
+        drop(cell);
+
+        self.restart_later(handle, Duration::ZERO);
+    }
+
     /// Schedules another attempt after a failed restart, if the policy allows it.
     fn retry(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
         let policy = handle.record().spec.restart;
