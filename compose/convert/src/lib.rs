@@ -18,6 +18,7 @@ pub mod pre_start;
 mod resources;
 mod routes;
 mod security;
+mod stand_in;
 mod unsupported;
 
 use std::collections::BTreeMap;
@@ -40,6 +41,7 @@ pub use host_files::{HostFile, host_files, local_file_sources};
 pub use legacy::has_legacy_defaults;
 pub use local_files::{keep_files_executable, own_paths, project_inputs, read_files, read_secret_file};
 pub use one_off::{OneOffContainer, one_off, one_off_with};
+pub use stand_in::{STAND_IN_CONFIG_HASH, is_stand_in};
 
 /// The records that a project describes, not yet compared with the existing ones.
 #[derive(Debug, Clone, Default, PartialEq)]

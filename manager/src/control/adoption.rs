@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use hoist_convert::is_stand_in;
 use hoist_proto::{
     id::{NodeId, TaskId},
     label,
@@ -17,7 +18,6 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-pub(super) use self::stand_in::is_stand_in;
 use super::{ControlApi, ControlError, FoundContainer};
 use crate::{networks::is_cluster, tasks};
 

@@ -152,6 +152,26 @@ pub(crate) fn may_start(tables: &Tables, service: &Service) -> bool {
     waited_for(service).all(|dependency| dependency_state(tables, dependency) == DependencyState::Met)
 }
 
+/// Whether the service only waits for containers that are in their first run to become healthy or to complete.
+pub(crate) fn awaits_first_runs(tables: &Tables, service: &Service) -> bool {
+    let is_first_run = |task: &&Task| {
+        let status = &task.status;
+        let has_failed = status.restart_count > 0 || task.restarts > 0 || status.hook_error.is_some();
+        status.state == TaskState::Complete || status.state == TaskState::Running && !has_failed
+    };
+    let is_running = |dependency: &ServiceDependency| {
+        let tasks = tables.services().named(&dependency.service).map(|other| current(tables, other));
+        tasks.is_some_and(|tasks| !tasks.is_empty() && tasks.iter().all(is_first_run))
+    };
+
+    !may_start(tables, service)
+        && waited_for(service).all(|dependency| match dependency_state(tables, dependency) {
+            DependencyState::Met => true,
+            DependencyState::Waiting(_) => is_running(dependency),
+            DependencyState::Failed(_) => false,
+        })
+}
+
 /// Whether the service could only start after a user has started one of its dependencies.
 fn has_stopped_dependency(tables: &Tables, service: &Service) -> bool {
     waited_for(service).any(|dependency| match tables.services().named(&dependency.service) {
@@ -212,7 +232,9 @@ fn updated_dependency<'a>(tables: &'a Tables, service: &Service, task: &Task) ->
     service.spec.depends_on.iter().filter(|dependency| dependency.restart).find_map(|dependency| {
         let other = tables.services().named(&dependency.service)?;
         let then = task.started_with.get(&other.spec.name)?;
-        (*then != other.spec_hash).then_some(&**other)
+        // Without replicas, it has no new container to reconnect to.
+        let is_switched_off = wanted(other.spec.mode) == 0 && !other.spec.is_asleep();
+        (*then != other.spec_hash && !is_switched_off).then_some(&**other)
     })
 }
 

@@ -30,8 +30,8 @@ pub(crate) use definition::{
     why_stops_first, with_rollback,
 };
 pub(crate) use dependency::{
-    DependencyState, MAX_STARTUP_EXITS, can_await_dependencies, dependency_state, depends_on, follow_new_dependencies,
-    is_surplus, may_start, restarts_for, started_with, waited_for,
+    DependencyState, MAX_STARTUP_EXITS, awaits_first_runs, can_await_dependencies, dependency_state, depends_on,
+    follow_new_dependencies, is_surplus, may_start, restarts_for, started_with, waited_for,
 };
 pub use holders::{SlotContainer, SlotHolders};
 pub(crate) use interrupt::{first_to_stop, hold_back_dependents, interrupt};

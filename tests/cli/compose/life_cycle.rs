@@ -134,6 +134,65 @@ fn a_failed_up_does_not_take_a_port_later() {
 }
 
 #[test]
+fn a_failed_up_starts_the_services_that_do_not_need_the_failed_one() {
+    let host = project(
+        "services:
+  db: {IDLE, healthcheck: {test: sleep 1, interval: 100ms}}
+  migrate: {image: busybox, command: sleep 0.5, depends_on: {db: {condition: service_healthy}}}
+  app: {IDLE, depends_on: {migrate: {condition: service_completed_successfully}}}
+  admin: {IDLE, ports: ['8080:80']}
+  monitor: {IDLE, depends_on: {admin: {condition: service_started}, db: {condition: service_healthy}}}",
+    );
+    run(&host, "run -d --init -p 8080:80 busybox sleep 1000");
+
+    host.hoist(&["up", "-d"]).fails(1);
+    assert_eq!([state(&host, "p-app-1"), state(&host, "p-monitor-1")], ["running", "created"]);
+}
+
+#[test]
+fn a_failed_up_awaits_no_dependency_beyond_its_time_limit() {
+    // The health check passes after the limit, but before a failed command would give up by itself.
+    let host = logging_project(&BEHIND_GATE.replace("test -e /w/open", "sleep 25"));
+    host.hoist(&["up", "--wait", "--wait-timeout", "1"]).fails(1);
+    assert_eq!(state(&host, "p-app-1"), "created");
+}
+
+#[test]
+fn a_changed_dependency_without_replicas_restarts_no_dependent() {
+    let file = "services:
+  db: {IDLE, hostname: first, scale: 0}
+  app: {IDLE, depends_on: {db: {condition: service_started, restart: true}}}";
+    let host = project(file);
+    run(&host, "up -d");
+    let started = || run(&host, "inspect -f {{.State.StartedAt}} p-app-1");
+    let before = started();
+
+    write_project(&host, &file.replace("first", "second"));
+    run(&host, "up -d");
+    assert_eq!(started(), before);
+}
+
+#[test]
+fn renewing_a_service_spares_the_data_of_a_dependency_whose_secret_has_changed() {
+    let file = "services:
+  db: {IDLE, hostname: first, volumes: [/d], secrets: [key]}
+  app: {IDLE, depends_on: [db]}
+secrets: {key: {file: key}}";
+    let host = project(file);
+    host.write("key", "old");
+    run(&host, "up -d");
+    run(&host, "exec p-db-1 touch /d/row");
+
+    host.write("key", "new");
+    run(&host, "up -d -V app");
+    assert_eq!(run(&host, "exec p-db-1 ls /d"), "row");
+
+    write_project(&host, &file.replace("first", "second"));
+    run(&host, "up -d -V app");
+    assert_eq!(run(&host, "exec p-db-1 ls /d"), "");
+}
+
+#[test]
 fn rules_for_clusters_do_not_stop_a_project() {
     let host = project(
         "services:

@@ -58,6 +58,21 @@ fn commands_act_on_the_containers_of_another_compose() {
 }
 
 #[test]
+fn commands_skip_a_service_of_another_compose_whose_container_was_removed() {
+    let host = project("services: {db: {IDLE, network_mode: none}, web: {IDLE, network_mode: none, depends_on: [db]}}");
+    run_as_compose(&host, "db", 1);
+
+    for (command, running) in [("compose stop web", ""), ("compose rm -f web", ""), ("compose start web", "p-db-1")] {
+        run_as_compose(&host, "web", 1);
+        run(&host, "compose stop");
+        run(&host, "rm p-web-1");
+
+        run(&host, command);
+        assert_eq!(run(&host, "ps --format {{.Names}}"), running, "{command}");
+    }
+}
+
+#[test]
 fn the_data_of_another_composes_container_counts_before_that_of_an_earlier_one() {
     let host = project("services: {db: {IDLE, network_mode: none, volumes: [/d]}}");
     for command in ["up -d", "exec p-db-1 touch /d/old", "rm -f p-db-1"] {

@@ -109,8 +109,10 @@ async fn created_services(
         return Ok(Some(names.to_vec()));
     }
     let services = records(context, &known.name).await?.map(|records| records.services).unwrap_or_default();
-    let mut created: BTreeSet<String> =
-        services.into_iter().filter_map(|service| Some(service.spec.compose?.service)).collect();
+    // The containers of a stand-in may be gone, and the command would then find no record either.
+    let defined = services.into_iter().filter(|service| !hoist_convert::is_stand_in(&service.spec));
+    let mut created: BTreeSet<String> = defined.filter_map(|service| Some(service.spec.compose?.service)).collect();
+
     // Another client may have created containers. Outside a cluster, the control plane adopts them.
     let found = containers::list(context, &known.name, names, ContainerSelection::All).await?;
     created.extend(

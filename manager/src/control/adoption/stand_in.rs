@@ -1,6 +1,6 @@
 //! The record of a service of which only containers are known. The next `up` replaces it with the file's definition.
 
-use hoist_convert::service_name;
+use hoist_convert::{STAND_IN_CONFIG_HASH, service_name};
 use hoist_proto::{
     id::ServiceId,
     label,
@@ -12,12 +12,6 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use crate::{control::FoundContainer, hash::spec_hash};
-
-const STAND_IN_CONFIG_HASH: &str = "adopted";
-
-pub(in crate::control) fn is_stand_in(spec: &ServiceSpec) -> bool {
-    spec.compose.as_ref().is_some_and(|origin| origin.config_hash == STAND_IN_CONFIG_HASH)
-}
 
 /// Describes a service by one of its containers. It has no replicas yet.
 pub(super) fn service(tables: &Tables, project: &str, key: &str, container: &FoundContainer) -> Service {

@@ -18,7 +18,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 
 use crate::{
     control::{
@@ -29,7 +29,7 @@ use crate::{
     tasks,
 };
 
-/// How long a failed command waits for the containers that are being replaced or started.
+/// How long a failed command waits for healthy dependencies, and for the containers that are being replaced or started.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The services that commands are starting. One that ends must not withdraw what another still waits for.
@@ -67,24 +67,25 @@ impl ControlApi {
         }
     }
 
-    /// Lets the containers that are on their way start, and keeps the others from starting later.
+    /// Lets the containers that are on their way start, and keeps the others from starting later. The health of
+    /// dependencies is not awaited beyond the user's `deadline`.
     pub(super) async fn halt_start(
         &self,
         watcher: &mut ProgressWatcher,
         services: &[ServiceId],
+        deadline: Option<Instant>,
     ) -> Result<(), ControlError> {
         if self.inner.store.view(is_cluster) || self.inner.cancel.is_cancelled() {
             return Ok(());
         }
 
-        let events = watcher.events.clone();
-        let settled = watcher.watch_until(|tables, _| {
-            let mut all = services.iter().filter_map(|id| tables.services().get(id));
-            let moving = all.find(|service| is_on_its_way(tables, service));
-            moving.map_or(OperationProgress::Done, |service| OperationProgress::Pending(service.spec.name.clone()))
-        });
-        let _ = tokio::time::timeout(SETTLE_TIMEOUT, self.unless_interrupted(&events, settled)).await;
+        // One failure must not leave the services down that have nothing to do with it.
+        let latest = Instant::now() + SETTLE_TIMEOUT;
+        let can_start = |tables: &Tables, service: &Service| is_on_its_way(tables, service) || is_next(tables, service);
+        self.wait_while_any(watcher, services, deadline.unwrap_or(latest).min(latest), can_start).await;
+        self.wait_while_any(watcher, services, Instant::now() + SETTLE_TIMEOUT, is_on_its_way).await;
 
+        let events = watcher.events.clone();
         let began = watcher.began;
         let halted = self.inner.store.update(|tx| {
             let mut exempt = self.inner.starts.services();
@@ -99,6 +100,22 @@ impl ControlApi {
             services.iter().filter(|id| !exempt.contains(*id)).try_for_each(|id| halt(tx, id))
         });
         Ok(halted.await?)
+    }
+
+    async fn wait_while_any(
+        &self,
+        watcher: &mut ProgressWatcher,
+        services: &[ServiceId],
+        deadline: Instant,
+        is_pending: impl Fn(&Tables, &Service) -> bool,
+    ) {
+        let events = watcher.events.clone();
+        let settled = watcher.watch_until(|tables, _| {
+            let mut all = services.iter().filter_map(|id| tables.services().get(id));
+            let pending = all.find(|service| is_pending(tables, service));
+            pending.map_or(OperationProgress::Done, |service| OperationProgress::Pending(service.spec.name.clone()))
+        });
+        let _ = tokio::time::timeout_at(deadline, self.unless_interrupted(&events, settled)).await;
     }
 
     pub(super) fn services_of(&self, project: &str) -> Vec<Arc<Service>> {
@@ -159,6 +176,14 @@ fn is_on_its_way(tables: &Tables, service: &Service) -> bool {
     };
     let wanted = wanted_tasks(tables, service);
     tasks::is_ending(tables, service) || lacks_tasks(service, &wanted) || wanted.iter().any(is_moving)
+}
+
+/// Whether a container of the service starts once its running dependencies are ready.
+fn is_next(tables: &Tables, service: &Service) -> bool {
+    service.spec.lifecycle == ServiceLifecycle::Running
+        && tasks::is_on_one_machine(tables, &service.spec)
+        && tables.tasks_of(&service.id).any(|task| task.desired == TaskState::Ready && !task.status.state.is_final())
+        && tasks::awaits_first_runs(tables, service)
 }
 
 /// Returns the services whose update or rollback goes on.

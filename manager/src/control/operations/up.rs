@@ -10,7 +10,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tx};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 
 use super::{lifecycle::chosen, prepare::PreparedUpRequest};
 use crate::control::{
@@ -223,13 +223,14 @@ impl ControlApi {
         healthy: bool,
         limit: Option<Duration>,
     ) -> Result<(), OperationFailure> {
+        let deadline = limit.filter(|_| healthy).and_then(|limit| Instant::now().checked_add(limit));
         let start = self.inner.starts.begin(services);
         let events = watcher.events.clone();
         let outcome = self.unless_interrupted(&events, self.wait_until_up(watcher, services, healthy, limit)).await;
         drop(start);
 
         if outcome.is_err() {
-            self.halt_start(watcher, services).await?;
+            self.halt_start(watcher, services, deadline).await?;
         }
         outcome
     }

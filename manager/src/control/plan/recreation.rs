@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hoist_convert::DesiredService;
+use hoist_convert::{DesiredService, is_stand_in};
 use hoist_proto::{
     label::{COMPOSE_2_CONFIG_HASH, COMPOSE_VERSION, CONFIG_HASH},
     spec::{ComposeOrigin, ContainerSpec, SentFiles, Service, ServiceSpec, Task},
@@ -12,7 +12,7 @@ use super::{
     ProjectPlanner, existing,
     service::{MOUNTED_IMAGE_PREFIX, slots},
 };
-use crate::{control::adoption::is_stand_in, hash::spec_hash, tasks::is_on_one_machine};
+use crate::{hash::spec_hash, tasks::is_on_one_machine};
 
 /// Which of a service's containers stay, and why the others are recreated.
 pub(super) struct Replacement {
@@ -84,6 +84,22 @@ pub(super) fn without_recreating(
     all
 }
 
+/// Whether new containers get empty anonymous volumes. A dependency keeps its data unless it is redefined, or has a new
+/// image: Docker's Compose would not recreate it for a changed secret or config.
+pub(super) fn renews_volumes(
+    planner: &ProjectPlanner<'_>,
+    wanted: &DesiredService,
+    there: &ServiceSpec,
+    spec: &ServiceSpec,
+) -> bool {
+    let is_redefined = config_hash(spec) != config_hash(there) || spec.task.force_update != there.task.force_update;
+    planner.options.renew_anon_volumes && (wanted.chosen || is_redefined)
+}
+
+fn config_hash(spec: &ServiceSpec) -> Option<&str> {
+    spec.compose.as_ref().map(|origin| origin.config_hash.as_str())
+}
+
 /// Names the settings of the container that differ, without their values: these may be passwords.
 fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String> {
     let [before, after] = [before, after].map(|spec| {
@@ -105,8 +121,7 @@ fn recreate_cause(
     tasks: &BTreeMap<u32, &Task>,
 ) -> Option<String> {
     let now = &there.spec.task;
-    let hash = |spec: &ServiceSpec| spec.compose.as_ref().map(|origin| origin.config_hash.clone());
-    if hash(spec) != hash(&there.spec) {
+    if config_hash(spec) != config_hash(&there.spec) {
         let settings = changed_settings(&now.container, &spec.task.container);
         let details = if settings.is_empty() { String::new() } else { format!(": {}", settings.join(", ")) };
         return Some(format!("the configuration changed{details}"));

@@ -17,7 +17,7 @@ use super::{
     ProjectPlanner,
     containers::ContainerSteps,
     existing,
-    recreation::{Replacement, replacement, without_recreating},
+    recreation::{Replacement, renews_volumes, replacement, without_recreating},
     sent_files,
 };
 use crate::{
@@ -267,7 +267,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
     let replaces_all = changed && replacement.kept.is_empty();
-    spec.task.renew_anon_volumes = changed && planner.options.renew_anon_volumes;
+    spec.task.renew_anon_volumes = changed && renews_volumes(planner, wanted, &there.spec, &spec);
     let was_removed = tasks.values().any(|task| planner.known.lacks_container_of(task));
     let adds_containers =
         (was_removed || replacement.kept.len() < slots(spec.mode) as usize) && is_on_one_machine(planner.tables, &spec);
