@@ -29,7 +29,10 @@ def started_removed_container(found: Difference) -> bool:
         return found.aspect != "order"
 
     # Docker's Compose passes over a service without containers, unless another waits for it.
-    removed = any(step.verb == "rm" or step.program == "outside rm" for step in found.outcome.history)
+    removed = any(
+        step.verb == "rm" or step.program == "outside rm" or (step.program, step.verb) == ("docker_compose", "down")
+        for step in found.outcome.history
+    )
     created = {name for name in found.step.project if "new" in found.outcome.hoist.values(name, "container")}
     return removed and bool(created) and (found.subject in created or found.aspect == "anonymous volumes")
 
@@ -48,7 +51,7 @@ def restarted_unselected_dependent(found: Difference) -> bool:
         return False
 
     # Docker's Compose restarts only the selected services, and only for a dependency that had a container.
-    is_unselected = bool(found.step.targets) and found.subject not in found.step.targets
+    is_unselected = found.step.verb == "run" or (bool(found.step.targets) and found.subject not in found.step.targets)
     followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
     overlooked = [name for name in followed if is_unselected or not found.outcome.before.values(name, "state")]
     replaced = any("new" in found.outcome.hoist.values(name, "container") for name in overlooked)
@@ -102,6 +105,24 @@ def scaled_without_recreation(found: Difference) -> bool:
     names = list(found.step.project) if found.aspect == "anonymous volumes" else [found.subject, *followed]
     is_consequence = found.aspect not in ("state", "order") or set(found.hoist) == {"paused"}
     return found.step.verb == "scale" and any(map(recreated_by_docker, names)) and is_consequence
+
+
+def is_scaled_down(found: Difference) -> bool:
+    return found.aspect == "name" and len(found.hoist) < len(found.outcome.before.values(found.subject, "name"))
+
+
+def removed_outdated_replica(found: Difference) -> bool:
+    """Hoist's `scale` has left an outdated container, which goes first. Docker's has recreated it."""
+    history = found.outcome.history
+    scaled = [step for step in history if step.verb == "scale" and step.targets[0].startswith(f"{found.subject}=")]
+    first = versions_of(found.outcome, found.subject)[:1]
+    return is_scaled_down(found) and any([step.project[found.subject]] != first for step in scaled)
+
+
+def removed_replica_by_age(found: Difference) -> bool:
+    """Docker's Compose goes by the order of creation if all replicas are outdated."""
+    renewed = set(found.outcome.docker.values(found.subject, "container")) == {"new"}
+    return found.step.program == "docker_compose" and is_scaled_down(found) and renewed
 
 
 def started_former_dependency(found: Difference) -> bool:
@@ -225,6 +246,10 @@ def reused_replica_number(found: Difference) -> bool:
 
 
 def returned_replica_volume(found: Difference) -> bool:
+    def left_before_start(name: str) -> bool:
+        states = [earlier.values(name, "state") for earlier in found.outcome.earlier]
+        return not states[-1] and [each for each in states if each][-1:] == [["created"]]
+
     def returned(name: str) -> int:
         docker, hoist, before = (found.outcome.docker, found.outcome.hoist, found.outcome.before)
         added = len(hoist.values(name, "state")) - len(before.values(name, "state"))
@@ -233,6 +258,9 @@ def returned_replica_volume(found: Difference) -> bool:
             # Its data shows only when it starts.
             most = max((len(earlier.values(name, "state")) for earlier in found.outcome.earlier), default=0)
             return max(0, min(added, most - len(before.values(name, "state"))))
+        if added > 0 and found.step.project.get(name, Service()).anonymous_volume and left_before_start(name):
+            # Its volume is as empty as a new one.
+            return 1
         added += before.values(name, "state").count("created")
         return empty[0] - empty[1] if 0 < empty[0] - empty[1] <= added else 0
 
@@ -323,6 +351,15 @@ def kept_for_inactive_service(found: Difference) -> bool:
     return set(found.hoist) ^ set(found.docker) <= needed & set(found.hoist)
 
 
+def kept_volume_of_dependency(found: Difference) -> bool:
+    step = found.step
+    if (step.verb, found.aspect) != ("down", "volumes") or not step.targets:
+        return False
+
+    needed = {step.project[name].named_volume for name in dependencies(step.project, step.targets[0])}
+    return set(found.hoist) ^ set(found.docker) <= needed & set(found.hoist)
+
+
 def spared_by(down: Step) -> list[Service]:
     inactive = [service for name, service in down.project.items() if name not in selected_project(down)]
     return [service for service in inactive if service.keys.get("deploy.replicas") == 0]
@@ -339,6 +376,8 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up` fails before it changes anything if an orphan has the port": refused_port_of_orphan,
     "`kill --remove-orphans` removes the orphans and spares inactive profiles, as the flag says": removed_killed_orphan,
     "`scale` recreates no container, so scaling causes no downtime": scaled_without_recreation,
+    "scaling down removes a replica that `scale` has left outdated, so the new one stays": removed_outdated_replica,
+    "replicas are created side by side, so `up` is quicker": removed_replica_by_age,
     "`up --remove-orphans` keeps the containers of `run`, so their logs survive": kept_finished_run,
     "whether a container is paused does not make a command fail halfway": met_paused_container,
     "`--scale` may name a service that is not selected, so one script serves all profiles": scaled_unselected_service,
@@ -353,6 +392,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "`up` recreates a container whose secret or config has changed, so the change applies": applied_changed_file,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
     "`down -v` spares an inactive service also without replicas, so its data is kept": kept_for_inactive_service,
+    "`down -v SERVICE` spares the volumes of its dependencies, so their data is kept": kept_volume_of_dependency,
     "a partial `down` keeps the network, so other containers can still use it": kept_network_of_stopped_containers,
     "`restart_policy` replaces a container that is no longer healthy, so it recovers": replaced_unhealthy_container,
     "adding or deleting `replicas` recreates no container, so scaling causes no downtime": scaled_by_file,

@@ -55,15 +55,20 @@ class Engines:
 def judge(cycle: LifeCycle, docker: Trace, hoist: Trace) -> Verdict:
     verdict = Verdict()
     lasting: set[tuple[str, str]] = set()
-    marked_by_hoist = False
+    # The named volumes on which a container has run, and which are no longer empty, on one of the engines only.
+    used_by_one: set[str | None] = set()
 
     for index, observation in enumerate(hoist):
         found = list(differences(Outcome(cycle[: index + 1], hoist[:index], docker[index], observation)))
 
-        # A container that only Hoist has run has marked its volume, which Docker's container finds empty later.
-        if marked_by_hoist:
-            found = [each for each in found if each.aspect != "named data" or "empty" not in each.docker]
-        marked_by_hoist |= empty_volumes(observation) > empty_volumes(docker[index])
+        first_used = newly_used(cycle[: index + 1], observation) ^ newly_used(cycle[: index + 1], docker[index])
+        caught_up = first_used & used_by_one
+        used_by_one ^= first_used
+        found = [
+            each
+            for each in found
+            if each.aspect != "named data" or volume_of(cycle[: index + 1], each.subject) not in caught_up
+        ]
 
         # After an accepted difference, steps are only compared once the engines are in the same state again.
         if all(aspect in ISOLATED_ASPECTS for _, aspect in lasting):
@@ -80,8 +85,17 @@ def judge(cycle: LifeCycle, docker: Trace, hoist: Trace) -> Verdict:
     return verdict
 
 
-def empty_volumes(observation: Observation) -> int:
-    return sum("empty" in observation.values(subject, "named data") for subject in observation.facts)
+def newly_used(history: LifeCycle, observation: Observation) -> set[str | None]:
+    """Returns the named volumes that a container has found empty."""
+    subjects = [subject for subject in observation.facts if "empty" in observation.values(subject, "named data")]
+    return {volume_of(history, subject) for subject in subjects}
+
+
+def volume_of(history: LifeCycle, subject: str) -> str | None:
+    """A container that has not been recreated may still have the volume of an earlier definition."""
+    name = subject.removesuffix(" (run)")
+    volumes = [step.project[name].named_volume for step in reversed(history) if name in step.project]
+    return next(filter(None, volumes), None)
 
 
 def reason_for(difference: Difference) -> str | None:
