@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::{net::IpAddr, sync::Arc};
 
+use hoist_convert::DesiredService;
 use hoist_proto::spec::{
     ContainerSpec, DependencyCondition, NetworkMode, PortSpec, Protocol, ResourceKind, Service, ServiceLifecycle,
     ServiceMode, ServiceSpec, TaskState,
@@ -58,7 +59,10 @@ impl<'a> NameAndPortIndex<'a> {
 pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     let mut problems = Vec::new();
     let (desired, tables) = (planner.desired, planner.tables);
-    let publishes = |spec: &ServiceSpec| !planner.options.no_start && publishes_ports(tables, spec);
+    let publishes = |wanted: &DesiredService| {
+        let scaled = planner.options.scale.get(&wanted.key).map(|&replicas| ServiceMode::Replicated { replicas });
+        !planner.options.no_start && publishes_ports(tables, &wanted.spec, scaled.unwrap_or(wanted.spec.mode))
+    };
     // Within the project the file's definition counts, not the stored one that it replaces.
     let replaced: HashSet<&str> = desired.services.iter().map(|service| service.spec.name.as_str()).collect();
     let others =
@@ -73,7 +77,7 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
             if has_exited && has_released_name(planner, other, &wanted.spec) {
                 continue;
             }
-            let both_publish = publishes(&wanted.spec) && publishes(other) && !has_exited;
+            let both_publish = publishes(wanted) && publishes_ports(tables, other, other.mode) && !has_exited;
             clash(&wanted.key, &wanted.spec, other, both_publish, &mut problems);
         }
         let origin = tables.services().named(&wanted.spec.name).and_then(|there| there.spec.compose.as_ref());
@@ -89,7 +93,8 @@ pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
         for rival in own.rivals(&one.spec).range(place + 1..) {
             let other = own.services[*rival];
             let take_turns = !is_cluster(tables) && (runs_after(&one.spec, other) || runs_after(other, &one.spec));
-            clash(&one.key, &one.spec, other, publishes(&one.spec) && publishes(other) && !take_turns, &mut problems);
+            let both_publish = publishes(one) && publishes(&desired.services[*rival]) && !take_turns;
+            clash(&one.key, &one.spec, other, both_publish, &mut problems);
         }
     }
     problems.extend(renamed_writer(planner));
@@ -166,9 +171,9 @@ fn removed_service<'a>(planner: &'a ProjectPlanner<'_>) -> Option<&'a Service> {
 }
 
 /// Returns whether a running service needs its ports. In a cluster, the routing mesh holds them even without a container.
-fn publishes_ports(tables: &Tables, spec: &ServiceSpec) -> bool {
+fn publishes_ports(tables: &Tables, spec: &ServiceSpec, mode: ServiceMode) -> bool {
     is_cluster(tables)
-        || spec.mode != ServiceMode::Replicated { replicas: 0 } && spec.task.container.network_mode != NetworkMode::Host
+        || mode != ServiceMode::Replicated { replicas: 0 } && spec.task.container.network_mode != NetworkMode::Host
 }
 
 /// Returns whether all containers of a stored service on a single machine have exited.
