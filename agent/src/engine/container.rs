@@ -52,6 +52,10 @@ impl Containers for EngineMachine {
         self.inner.engine.skip_restart_delay(id);
     }
 
+    async fn await_operation(&self, id: &str) {
+        self.inner.engine.await_operation(id).await;
+    }
+
     async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
         match self.inner.engine.start(id).await {
             Ok(()) => Ok(()),

@@ -44,6 +44,11 @@ pub trait Containers: Send + Sync + 'static {
         let _ = id;
     }
 
+    /// Waits until a start, stop or removal of a container has ended, if one is under way.
+    async fn await_operation(&self, id: &str) {
+        let _ = id;
+    }
+
     /// Starts a container; succeeds if it is already running.
     async fn start(&self, id: &str) -> Result<(), ContainerStartError>;
 

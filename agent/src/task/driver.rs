@@ -307,11 +307,7 @@ impl TaskDriver {
 
     /// Checks a container that should be running.
     async fn look(&mut self, task: &Task) -> NextStep {
-        let seen = match &self.container {
-            Some(container) => self.machine().look(&container.id, &self.status).await,
-            None => None,
-        };
-        let Some(ObservedContainer { status: mut now, unhealthy: why, .. }) = seen else {
+        let Some(ObservedContainer { status: mut now, unhealthy: why, .. }) = self.observe(task).await else {
             self.fail(TaskState::Failed, "has ended", "its container was removed".into());
             return NextStep::Again;
         };
@@ -350,6 +346,20 @@ impl TaskDriver {
         self.set(now);
         self.pass_signal_on(task).await;
         NextStep::Wait
+    }
+
+    /// Returns the state of the task's container; `None` if that is gone.
+    async fn observe(&self, task: &Task) -> Option<ObservedContainer> {
+        let id = &self.container.as_ref()?.id;
+        let seen = self.machine().look(id, &self.status).await?;
+        let follows_compose = task.spec.restart.as_ref().is_some_and(|policy| policy.follows_compose);
+        if !follows_compose || seen.status.state != TaskState::Failed {
+            return Some(seen);
+        }
+
+        // `rm -f` kills the container first, which the restart policy must not take for a crash.
+        self.machine().await_operation(id).await;
+        self.machine().look(id, &self.status).await
     }
 
     /// Sends the signal that the manager requested to a running container. After a restart, the agent sends it again,

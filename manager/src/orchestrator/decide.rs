@@ -123,6 +123,10 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
             *decision_wake = Some(decision_wake.map_or(at, |wake| wake.min(at)));
             return false;
         }
+        // Like the engine's restarts, these do not wait for dependencies, which may never be ready again.
+        if tasks::is_restart(task) && task.spec.restart.as_ref().is_some_and(|policy| policy.follows_compose) {
+            return true;
+        }
         *may_start.get_or_insert_with(|| {
             let has_dependencies = tasks::may_start(tables, service);
             awaited = has_dependencies.then(|| tasks::starts_after_others(tables, service)).flatten();

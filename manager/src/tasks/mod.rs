@@ -34,14 +34,14 @@ pub(crate) use dependency::{
     follow_new_dependencies, is_surplus, may_start, restarts_for, started_with, waited_for,
 };
 pub use holders::{SlotContainer, SlotHolders};
-pub(crate) use interrupt::{first_to_stop, hold_back_dependents, interrupt};
+pub(crate) use interrupt::{first_to_stop, hold_back_dependents, interrupt, release_dependents, unfinished_one_shot};
 pub(crate) use lost::{
     PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
     node_with_unknown_twin, orphan_tasks, predecessor, unreachable_hint,
 };
 pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
 pub(crate) use order::{is_ending, starts_after_others, stops_after};
-pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_add_time, verdict};
+pub(crate) use restart::{RestartVerdict, is_restart, rejection_pause, restarts, saturating_add_time, verdict};
 pub(crate) use uptime::{Uptime, has_outlasted, uptime};
 
 /// Whether the task is, or was, to be replaced by one on another node.

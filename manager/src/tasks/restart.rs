@@ -68,6 +68,11 @@ pub(crate) fn verdict(service: &Service, task: &Task) -> RestartVerdict {
     RestartVerdict::Restart { after: policy.delay, cause }
 }
 
+/// Whether a task takes the place of one that has run and exited.
+pub(crate) fn is_restart(task: &Task) -> bool {
+    task.restarts > 0 && task.rejected_on.is_empty()
+}
+
 /// Returns how long a rejected task waits for its successor: a second, and twice as long after each further rejection.
 pub(crate) fn rejection_pause(task: &Task) -> Duration {
     const MAX_REJECTION_DELAY: Duration = Duration::from_secs(30);

@@ -236,6 +236,40 @@ services:
 }
 
 #[test]
+fn a_restart_policy_with_times_does_not_undo_a_forced_removal() {
+    let host = project(
+        "services:
+  a: {IDLE, deploy: {restart_policy: {delay: 10ms}}}
+  b: {IDLE, deploy: {restart_policy: {condition: on-failure, window: 1m}}}",
+    );
+    run(&host, "up -d");
+
+    run(&host, "rm -f p-a-1 p-b-1");
+    let_control_plane_act(&host);
+    assert_eq!(run(&host, "compose ps -aq"), "");
+}
+
+#[test]
+fn a_restart_after_a_delay_needs_no_dependency() {
+    let host = logging_project(
+        "services: {db: {IDLE}, app: {SERVE app, depends_on: [db], deploy: {restart_policy: {delay: 10ms}}}}",
+    );
+    run(&host, "up -d");
+    take_log(&host, 1);
+    run(&host, "compose stop db");
+
+    host.hoist(&["exec", "-d", "p-app-1", "kill", "1"]).ok();
+    assert_eq!(take_log(&host, 2), "app-down app-up");
+}
+
+#[test]
+fn a_service_that_is_scaled_to_zero_needs_no_port() {
+    let host = project("services: {blue: {IDLE, ports: ['8080:80']}, green: {IDLE, ports: ['8080:80']}}");
+    run(&host, "up -d --scale green=0");
+    assert_eq!(run(&host, "ps --format {{.Names}}"), "p-blue-1");
+}
+
+#[test]
 fn up_reports_a_rollback_that_follows_the_start() {
     let file = "services: {web: {image: busybox, init: true, command: RUN, deploy: {update_config: {failure_action: rollback}}}}";
     let host = project(&file.replace("RUN", "sleep 1000"));

@@ -131,3 +131,57 @@ volumes: {data: {x-hoist-backup: {to: offsite, mode: stop}}}
     wait_for_output(&host, "hoist exec shop-web-1 sh -c 'wget -qO /dev/null db/passwd && cat /data/ends'", "web\ndb\n");
     wait_for_output(&host, "hoist exec shop-web-1 cat /data/starts", "db\nweb\ndb\nweb\n");
 }
+
+#[test]
+fn a_service_returns_although_its_dependency_is_stopped_during_the_backup() {
+    let host = host_with_project(
+        r#"
+name: shop
+x-writer: &writer {image: busybox, init: true, command: sleep 1000, volumes: ['data:/data', './w:/w']}
+services:
+  db:
+    <<: *writer
+    pre_stop: [{command: "sh -c 'touch /w/ending; until test -e /w/go; do sleep 0.1; done'"}]
+    stop_grace_period: 2m
+  web: {<<: *writer, depends_on: [db]}
+volumes: {data: {x-hoist-backup: {to: offsite, mode: stop}}}
+"#,
+    );
+    shell(&host, "hoist backup run shop_data >/dev/null 2>&1 &").ok();
+    assert!(wait_until(|| host.path().join("w/ending").exists()));
+
+    shell(&host, "hoist compose stop db >/dev/null 2>&1 &").ok();
+    assert!(wait_until(|| host.daemon_log().contains("no longer awaiting a dependency")));
+    host.write("w/go", "");
+    wait_for_output(&host, "hoist ps --format '{{.Names}}'", "shop-web-1\n");
+}
+
+#[test]
+fn a_backup_lets_a_running_migration_complete() {
+    let host = host_with_project(
+        r#"
+name: shop
+x-idle: &idle {image: busybox, init: true, command: sleep 1000}
+services:
+  db: {<<: *idle, volumes: ['data:/data']}
+  migrate:
+    <<: *idle
+    command: sh -c 'echo begin >>/w/log; while test -e /w/hold; do sleep 0.1; done; echo end >>/w/log'
+    volumes: ['./w:/w']
+    depends_on: [db]
+  web: {<<: *idle, depends_on: {migrate: {condition: service_completed_successfully}}}
+volumes: {data: {x-hoist-backup: {to: offsite, mode: stop}}}
+"#,
+    );
+    let started = "hoist inspect -f '{{.State.Status}} {{.State.StartedAt}}' shop-db-1";
+    let before = shell(&host, started).ok();
+    shell(&host, "rm w/log; touch w/hold; hoist up -d >/dev/null 2>&1 &").ok();
+    wait_for_output(&host, "cat w/log", "begin\n");
+
+    shell(&host, "{ hoist backup run shop_data; echo $? >code; } >/dev/null 2>&1 &").ok();
+    assert!(wait_until(|| host.daemon_log().contains("the backup waits for a container to complete")));
+    assert_eq!(shell(&host, started).ok(), before);
+
+    shell(&host, "rm w/hold").ok();
+    wait_for_output(&host, "cat code w/log", "0\nbegin\nend\n");
+}

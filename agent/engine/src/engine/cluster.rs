@@ -24,6 +24,14 @@ impl Engine {
         }
     }
 
+    /// Waits until a start, stop or removal of a container has ended, if one is under way.
+    #[hoist_toolbox::boxed]
+    pub async fn await_operation(&self, name: &str) {
+        if let Ok(handle) = self.inner.registry.find(name) {
+            drop(handle.op.lock().await);
+        }
+    }
+
     /// Returns the volumes and images that services and jobs need; `None` while no agent runs, as on a locked manager.
     #[hoist_toolbox::boxed]
     pub async fn resources_in_use(&self) -> Option<ResourcesInUse> {

@@ -17,7 +17,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 use hoist_toolbox::chain;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     catalog::{Catalog, Lineage},
@@ -253,6 +253,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
         )
         .await?;
 
+        self.await_one_shots(plan).await?;
         self.stop_services(plan).await?;
         for covered in &plan.on_older_nodes {
             if covered.policy.mode == BackupMode::Stop {
@@ -271,6 +272,21 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
         self.enter(BackupPhase::Copied).await?;
         Ok(moment)
+    }
+
+    /// A migration that is stopped would be left half done, and run again afterwards.
+    async fn await_one_shots(&self, plan: &BackupPlan) -> Result<(), JobError> {
+        let unfinished = |tables: &Tables| {
+            tasks::unfinished_one_shot(tables, &plan.tasks_to_stop(tables)).map(|task| task.name.clone())
+        };
+        let Some(container) = self.view(unfinished) else { return Ok(()) };
+        tracing::info!(container, "the backup waits for a container to complete");
+
+        let completed = self.control.inner.store.wait_for(|tables| unfinished(tables).is_none().then_some(()));
+        timeout(plan.stall_timeout(STALL_TIMEOUT), completed).await.map_err(|_| {
+            let why = format!("container {container} has not completed within stall_timeout, and must not be stopped");
+            ControlError::Precondition(why).into()
+        })
     }
 
     async fn stop_services(&self, plan: &BackupPlan) -> Result<(), JobError> {

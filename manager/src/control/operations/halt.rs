@@ -46,7 +46,7 @@ impl RunningStarts {
         start
     }
 
-    fn services(&self) -> BTreeSet<ServiceId> {
+    pub(super) fn services(&self) -> BTreeSet<ServiceId> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().filter_map(Weak::upgrade).flat_map(|start| start.to_vec()).collect()
     }
@@ -259,8 +259,7 @@ fn halt(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
 
 /// Whether a task waits for its first start, or would get another try at it. A restart after an exit is the policy's doing.
 fn is_unstarted(task: &Task) -> bool {
-    let is_restart = task.restarts > 0 && task.rejected_on.is_empty();
-    task.status.state == TaskState::Rejected || task.desired == TaskState::Ready && !is_restart
+    task.status.state == TaskState::Rejected || task.desired == TaskState::Ready && !tasks::is_restart(task)
 }
 
 /// Takes back the order to stop or remove a service, unless its containers have been given it.

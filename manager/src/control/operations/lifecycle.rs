@@ -10,7 +10,7 @@ use hoist_proto::{
         StartOptions, StopOptions, Task, TaskState,
     },
 };
-use hoist_store::{RecordIndex, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 use tokio::sync::mpsc;
 
 use super::file_dependencies;
@@ -104,6 +104,7 @@ impl ControlApi {
                         service.spec.stop_timeout = options.timeout;
                     })?;
                 }
+                self.release_dependents(tx, services.iter().map(|service| &service.id))?;
                 watcher.record_baseline(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
@@ -237,6 +238,7 @@ impl ControlApi {
                         service.spec.remove_volumes = options.volumes;
                     })?;
                 }
+                self.release_dependents(tx, going.iter())?;
                 watcher.record_baseline(tx, going.iter().cloned());
                 Ok::<_, ControlError>((going, running))
             })
@@ -246,6 +248,16 @@ impl ControlApi {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
         self.follow_ending(&before, events, watcher.watch_until(|tables, _| all_gone(tables, &going))).await
+    }
+
+    fn release_dependents<'a>(
+        &self,
+        tx: &mut Tx<'_>,
+        ending: impl Iterator<Item = &'a ServiceId>,
+    ) -> Result<(), StoreError> {
+        let starting = self.inner.starts.services();
+        let services: Vec<_> = ending.filter_map(|id| tx.services().get(id)).cloned().collect();
+        services.iter().try_for_each(|service| tasks::release_dependents(tx, service, &starting))
     }
 }
 
