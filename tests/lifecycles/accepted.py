@@ -52,13 +52,15 @@ def restarted_unselected_dependent(found: Difference) -> bool:
 
     # Docker's Compose restarts only the selected services, and only for a dependency that had a container.
     is_unselected = found.step.verb == "run" or (bool(found.step.targets) and found.subject not in found.step.targets)
-    followed = [name for name, dependency in found.service.depends_on.items() if dependency.restart]
+    # One that is not selected keeps the dependencies of its last `up`.
+    versions = versions_of(found.outcome, found.subject) if is_unselected else [found.service]
+    followed = [name for service in versions for name, dependency in service.depends_on.items() if dependency.restart]
     overlooked = [name for name in followed if is_unselected or not found.outcome.before.values(name, "state")]
     replaced = any("new" in found.outcome.hoist.values(name, "container") for name in overlooked)
 
-    # The restart is put off for as long as another dependency is stopped.
-    for earlier in reversed(found.outcome.earlier):
-        if set(earlier.values(found.subject, "container")) != {"kept"}:
+    # The restart is put off for as long as a dependency is stopped or only created.
+    for step, earlier in reversed(list(zip(found.outcome.history, found.outcome.earlier))):
+        if step.verb != "restart" and set(earlier.values(found.subject, "container")) != {"kept"}:
             break
         replaced |= any("new" in earlier.values(name, "container") for name in followed)
 
@@ -113,10 +115,14 @@ def is_scaled_down(found: Difference) -> bool:
 
 def removed_outdated_replica(found: Difference) -> bool:
     """Hoist's `scale` has left an outdated container, which goes first. Docker's has recreated it."""
-    history = found.outcome.history
-    scaled = [step for step in history if step.verb == "scale" and step.targets[0].startswith(f"{found.subject}=")]
     first = versions_of(found.outcome, found.subject)[:1]
-    return is_scaled_down(found) and any([step.project[found.subject]] != first for step in scaled)
+    has_changed = False
+    for step in found.outcome.history:
+        is_edited = found.subject in step.project and [step.project[found.subject]] != first
+        has_changed |= is_edited or step.program in ("write_files", "move_tag")
+        if has_changed and step.verb == "scale" and step.targets[0].startswith(f"{found.subject}="):
+            return is_scaled_down(found)
+    return False
 
 
 def removed_replica_by_age(found: Difference) -> bool:
@@ -185,10 +191,24 @@ def updated_as_configured(found: Difference) -> bool:
         is_completed = found.step.program.startswith("interrupt") and "running" in before
         if starts_first and is_completed and found.subject == name and found.aspect not in ("order", "name"):
             return set(found.outcome.docker.values(name, "state")) == {"created"}
+        has_failed = re.search(rf"-{name}-\S+: port", found.outcome.hoist.output)
+        if starts_first and has_failed and found.subject == name and found.aspect != "order":
+            return "running" in before and "running" in after
         if starts_first and (found.subject, found.aspect) == (name, "name") and before:
             return [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist] == found.docker
 
     return False
+
+
+def awaited_whole_update(found: Difference) -> bool:
+    """After an interruption, the dependents of a rolling update stay as they are."""
+    if not found.step.program.startswith("interrupt") or not (gated := gated_service(found.outcome)):
+        return False
+
+    is_rolling = found.step.project.get(gated, Service()).keys.get("deploy.update_config") == {"parallelism": 1}
+    is_rolling &= len(found.outcome.before.values(gated, "state")) > 1
+    is_waiting = "running" not in found.outcome.hoist.values(found.subject, "state")
+    return is_rolling and is_waiting and gated in dependencies(found.step.project, found.subject)
 
 
 def awaited_possible_rollback(found: Difference) -> bool:
@@ -384,6 +404,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a dependency with `replicas: 0` is never awaited, so it can be switched off": awaited_service_without_replicas,
     "`up` awaits what a service without replicas needs, so that is ready": awaited_for_service_without_replicas,
     "`update_config` applies, so a service is updated without downtime": updated_as_configured,
+    "dependents start after the whole of a rolling update, so they meet one release": awaited_whole_update,
     "`up -d` waits for an update that may roll back, so its exit code gives the result": awaited_possible_rollback,
     "`failure_action: rollback` applies, so the old release runs after a failed update": rolled_back,
     "replicas are numbered from 1 without gaps, so their names stay predictable": reused_replica_number,
