@@ -308,6 +308,8 @@ impl TaskDriver {
     /// Checks a container that should be running.
     async fn look(&mut self, task: &Task) -> NextStep {
         let Some(ObservedContainer { status: mut now, unhealthy: why, .. }) = self.observe(task).await else {
+            // Otherwise the managers would take it for one that was removed to be replaced.
+            self.status.health = HealthState::None;
             self.fail(TaskState::Failed, "has ended", "its container was removed".into());
             return NextStep::Again;
         };

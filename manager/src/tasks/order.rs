@@ -89,7 +89,8 @@ fn indirect_dependency_on_its_way<'a>(tables: &'a Tables, service: &'a Service) 
     let is_starting = |other: &Service| {
         let mut wanted = tables.tasks_of(&other.id).filter(|task| task.desired <= TaskState::Running).peekable();
         let is_set_to_run = other.spec.lifecycle == ServiceLifecycle::Running && !other.spec.is_asleep();
-        is_set_to_run && (wanted.peek().is_none() || wanted.any(|task| is_active(task)))
+        let is_due = |task: &Task| task.spec_hash != other.spec_hash && !is_held_by_pause(tables, task);
+        is_set_to_run && (wanted.peek().is_none() || wanted.any(|task| is_active(task) || is_due(task)))
     };
 
     let mut pending = vec![service];

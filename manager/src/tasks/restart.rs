@@ -37,7 +37,8 @@ pub(crate) fn verdict(service: &Service, task: &Task) -> RestartVerdict {
 
     let unhealthy = status.state == TaskState::Failed && status.health == HealthState::Unhealthy;
     let Some(policy) = &service.spec.task.restart else {
-        return if unhealthy {
+        // With an exit code, the agent has not removed it: it has exited while it was unhealthy.
+        return if unhealthy && status.exit_code.is_none() {
             RestartVerdict::Restart { after: Duration::ZERO, cause: "unhealthy".into() }
         } else {
             RestartVerdict::Leave

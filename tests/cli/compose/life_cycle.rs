@@ -76,6 +76,24 @@ fn all_replaced_containers_end_in_order_before_any_starts() {
     assert!(log.starts_with("app-down db-down "), "{log}");
 }
 
+#[test]
+fn a_stopped_database_is_recreated_before_what_depends_on_it_through_a_running_service() {
+    let file = "services:
+  db: {SERVE db, hostname: first, healthcheck: {test: grep -q db-up /w/log, interval: 100ms, retries: 100000}}
+  api: {IDLE, depends_on: {db: {condition: service_healthy}}}";
+    let host = logging_project(file);
+    run(&host, "up -d");
+    run(&host, "stop p-db-1");
+    take_log(&host, 2);
+
+    // The order in which the orchestrator looks at services is random, so some of these come before the database.
+    let dependents: String =
+        (1..=6).map(|number| format!("\n  web{number}: {{SERVE web, depends_on: [api]}}")).collect();
+    write_project(&host, &logging(&(file.replace("first", "second") + &dependents)));
+    run(&host, "up -d");
+    assert_eq!(take_log(&host, 7), format!("db-up{}", " web-up".repeat(6)));
+}
+
 const BEHIND_GATE: &str = "services:
   db: {SERVE db, healthcheck: {test: test -e /w/open, interval: 100ms, retries: 100000}}
   app: {IDLE, restart: always, depends_on: {db: {condition: service_healthy}}}";
@@ -247,6 +265,27 @@ fn a_restart_policy_with_times_does_not_undo_a_forced_removal() {
     run(&host, "rm -f p-a-1 p-b-1");
     let_control_plane_act(&host);
     assert_eq!(run(&host, "compose ps -aq"), "");
+}
+
+#[test]
+fn an_unhealthy_container_does_not_return_unasked() {
+    let host = project(
+        "x-check: &check {test: 'false', interval: 100ms, retries: 1}
+services:
+  crashes: {IDLE, init: true, healthcheck: *check}
+  removed: {IDLE, healthcheck: *check}
+  patient: {IDLE, healthcheck: *check, deploy: {restart_policy: {delay: 10ms}}}",
+    );
+    run(&host, "up -d");
+    for container in ["p-crashes-1", "p-removed-1", "p-patient-1"] {
+        assert!(has_health(&host, container, "unhealthy"));
+    }
+
+    run(&host, "rm -f p-removed-1 p-patient-1");
+    run(&host, "exec -d p-crashes-1 kill 1");
+    assert!(wait_until(|| state(&host, "p-crashes-1") == "exited"));
+    let_control_plane_act(&host);
+    assert_eq!(run(&host, "compose ps -q"), "");
 }
 
 #[test]
