@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 
 from differences import Difference, Outcome
 from model import Service, Step, dependencies
@@ -186,8 +187,8 @@ def updated_as_configured(found: Difference) -> bool:
         starts_first = service.keys["deploy.update_config"] == {"order": "start-first"}
         if found.hoist == [f"started while the old {name} ran"]:
             return starts_first or len(before) > 1 or name == found.subject
-        if starts_first and found.step.verb == "up" and found.hoist == [f"stopped before {name}"]:
-            return True
+        if found.step.verb == "up" and found.hoist == [f"stopped before {name}"]:
+            return starts_first or len(before) > 1
         is_completed = found.step.program.startswith("interrupt") and "running" in before
         if starts_first and is_completed and found.subject == name and found.aspect not in ("order", "name"):
             return set(found.outcome.docker.values(name, "state")) == {"created"}
@@ -195,7 +196,8 @@ def updated_as_configured(found: Difference) -> bool:
         if starts_first and has_failed and found.subject == name and found.aspect != "order":
             return "running" in before and "running" in after
         if starts_first and (found.subject, found.aspect) == (name, "name") and before:
-            return [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist] == found.docker
+            names = [re.sub("-[0-9a-z]{8}$", "", each) for each in found.hoist]
+            return names == found.docker or reused_replica_number(replace(found, hoist=names))
 
     return False
 
@@ -337,6 +339,17 @@ def has_outdated_file(outcome: Outcome, name: str) -> bool:
     return outdated
 
 
+def copied_inherited_volume(found: Difference) -> bool:
+    """On both engines, a copy has the anonymous volume that its original has inherited. Only Hoist has recreated that."""
+    if found.step.program != "outside recreate" or not found.aspect.startswith("anonymous"):
+        return False
+
+    name = found.step.targets[0]
+    was_changed = any(step.program == "write_files" for step in found.outcome.history)
+    has_files = bool({"secrets", "configs"} & set(found.step.project[name].keys))
+    return was_changed and has_files and "empty" not in found.outcome.hoist.values(name, "anonymous data")
+
+
 def removed_inherited_volume(found: Difference) -> bool:
     if found.aspect != "anonymous volumes" or "-v" not in found.step.flags:
         return False
@@ -351,6 +364,7 @@ def kept_network_of_stopped_containers(found: Difference) -> bool:
     for step in found.outcome.history:
         orphans = {name: service for name, service in step.project.items() if name not in found.step.project}
         remaining |= {name for name, service in orphans.items() if service.keys.get("deploy.replicas") == 0}
+        remaining |= {name for name in orphans if f" {name}=0" in step.command}
 
     return (
         found.step.verb == "down"
@@ -411,6 +425,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a replica that was scaled away returns with its anonymous volume, so its data is kept": returned_replica_volume,
     "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,
     "`up` recreates a container whose secret or config has changed, so the change applies": applied_changed_file,
+    "such a container passes its anonymous volumes on to an updater's copy": copied_inherited_volume,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
     "`down -v` spares an inactive service also without replicas, so its data is kept": kept_for_inactive_service,
     "`down -v SERVICE` spares the volumes of its dependencies, so their data is kept": kept_volume_of_dependency,

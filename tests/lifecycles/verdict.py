@@ -64,11 +64,7 @@ def judge(cycle: LifeCycle, docker: Trace, hoist: Trace) -> Verdict:
         first_used = newly_used(cycle[: index + 1], observation) ^ newly_used(cycle[: index + 1], docker[index])
         caught_up = first_used & used_by_one
         used_by_one ^= first_used
-        found = [
-            each
-            for each in found
-            if each.aspect != "named data" or volume_of(cycle[: index + 1], each.subject) not in caught_up
-        ]
+        found = [each for each in found if not is_first_use(each, caught_up)]
 
         # After an accepted difference, steps are only compared once the engines are in the same state again.
         if all(aspect in ISOLATED_ASPECTS for _, aspect in lasting):
@@ -83,6 +79,16 @@ def judge(cycle: LifeCycle, docker: Trace, hoist: Trace) -> Verdict:
         lasting = {(each.subject, each.aspect) for each in found if each.aspect not in TRANSIENT_ASPECTS}
 
     return verdict
+
+
+def is_first_use(found: Difference, caught_up: set[str | None]) -> bool:
+    """Whether a service only sees other data because it has run earlier on one engine than on the other."""
+    if found.aspect != "named data":
+        return False
+
+    has_run = any(earlier.values(found.subject, "named data") for earlier in found.outcome.earlier)
+    is_new_reader = not has_run and (set(found.docker), set(found.hoist)) == ({"same"}, {"existing"})
+    return is_new_reader or volume_of(found.outcome.history, found.subject) in caught_up
 
 
 def newly_used(history: LifeCycle, observation: Observation) -> set[str | None]:
