@@ -109,12 +109,18 @@ async fn created_services(
         return Ok(Some(names.to_vec()));
     }
     let services = records(context, &known.name).await?.map(|records| records.services).unwrap_or_default();
-    // The containers of a stand-in may be gone, and the command would then find no record either.
-    let defined = services.into_iter().filter(|service| !hoist_convert::is_stand_in(&service.spec));
-    let mut created: BTreeSet<String> = defined.filter_map(|service| Some(service.spec.compose?.service)).collect();
+    let found = containers::list(context, &known.name, names, ContainerSelection::All).await?;
+
+    let mut created = BTreeSet::new();
+    for service in &services {
+        let Some(origin) = &service.spec.compose else { continue };
+        // Once the containers of a stand-in are gone, the command finds no record either.
+        if !hoist_convert::is_stand_in(&service.spec) || found.iter().any(|one| one.service() == origin.service) {
+            created.insert(origin.service.clone());
+        }
+    }
 
     // Another client may have created containers. Outside a cluster, the control plane adopts them.
-    let found = containers::list(context, &known.name, names, ContainerSelection::All).await?;
     created.extend(
         found.iter().filter(|container| container.node.is_none()).map(|container| container.service().to_owned()),
     );
