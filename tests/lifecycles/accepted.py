@@ -151,6 +151,15 @@ def met_paused_container(found: Difference) -> bool:
 
 
 def scaled_unselected_service(found: Difference) -> bool:
+    def names_unselected(step: Step) -> bool:
+        return any(f"--scale {name}=" in step.command for name in set(step.project) - set(selected_project(step)))
+
+    # Only Hoist has gone on to give the service a new volume.
+    if found.aspect.endswith(" data") and not found.docker:
+        for step, observation in zip(found.outcome.history, found.outcome.earlier):
+            if names_unselected(step) and "new" in observation.values(found.subject, "container"):
+                return True
+
     scales = any(flag.startswith("--scale") for flag in found.step.flags)
     return scales and found.aspect != "order" and only_docker_refused(found, "no such service: .*disabled")
 
@@ -350,6 +359,21 @@ def copied_inherited_volume(found: Difference) -> bool:
     return was_changed and has_files and "empty" not in found.outcome.hoist.values(name, "anonymous data")
 
 
+def kept_data_of_recreated_dependency(found: Difference) -> bool:
+    if found.step.verb != "run" or not found.aspect.startswith("anonymous"):
+        return False
+
+    def is_emptied_by_docker(name: str) -> bool:
+        docker, hoist = (
+            engine.values(name, "anonymous data") for engine in (found.outcome.docker, found.outcome.hoist)
+        )
+        return "empty" in docker and set(hoist) == {"same"}
+
+    needed = dependencies(found.step.project, found.step.targets[0])
+    names = needed if found.subject == "project" else needed & {found.subject}
+    return any(map(is_emptied_by_docker, names))
+
+
 def removed_inherited_volume(found: Difference) -> bool:
     if found.aspect != "anonymous volumes" or "-v" not in found.step.flags:
         return False
@@ -386,12 +410,14 @@ def kept_for_inactive_service(found: Difference) -> bool:
 
 
 def kept_volume_of_dependency(found: Difference) -> bool:
-    step = found.step
-    if (step.verb, found.aspect) != ("down", "volumes") or not step.targets:
-        return False
+    def spared(step: Step) -> set[str | None]:
+        if step.verb != "down" or "-v" not in step.flags or not step.targets:
+            return set()
+        return {step.project[name].named_volume for name in dependencies(step.project, step.targets[0])}
 
-    needed = {step.project[name].named_volume for name in dependencies(step.project, step.targets[0])}
-    return set(found.hoist) ^ set(found.docker) <= needed & set(found.hoist)
+    if found.aspect == "named data" and "empty" in found.docker and "empty" not in found.hoist:
+        return any(found.service.named_volume in spared(step) for step in found.outcome.history)
+    return found.aspect == "volumes" and set(found.hoist) ^ set(found.docker) <= spared(found.step) & set(found.hoist)
 
 
 def spared_by(down: Step) -> list[Service]:
@@ -426,6 +452,7 @@ ACCEPTED: dict[str, Callable[[Difference], bool]] = {
     "a renamed service is refused while its orphan runs, so the data has one writer": refused_second_writer,
     "`up` recreates a container whose secret or config has changed, so the change applies": applied_changed_file,
     "such a container passes its anonymous volumes on to an updater's copy": copied_inherited_volume,
+    "`run` recreates a dependency with its anonymous volumes, so its data is kept": kept_data_of_recreated_dependency,
     "`-v` also removes the anonymous volumes of a recreated container, which Docker leaks": removed_inherited_volume,
     "`down -v` spares an inactive service also without replicas, so its data is kept": kept_for_inactive_service,
     "`down -v SERVICE` spares the volumes of its dependencies, so their data is kept": kept_volume_of_dependency,
