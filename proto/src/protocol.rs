@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(15);
+    pub const NEWEST: Self = Self(16);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -59,6 +59,10 @@ impl Protocol {
     pub const GENERATIONS: Self = Self(14);
     /// The first version in which times in the queue's rules can have fractions.
     pub const FRACTIONAL_TIMES: Self = Self(15);
+    /// The first version in which services with routes are updated safely by default, and revisions have outcomes.
+    pub const SAFE_RELEASES: Self = Self(16);
+    /// The first version whose nodes keep copies of images, and whose managers fetch images for other nodes.
+    pub const IMAGE_COPIES: Self = Self(16);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -117,7 +121,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 15"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 16"
         );
         assert!(Protocol::try_supported(0).is_err());
     }
