@@ -74,7 +74,12 @@ fn isolated(service: ContainerSpec, mounts: Vec<Mount>, session: &str) -> Contai
     healthcheck.start_interval = Some(CHECK_INTERVAL);
 
     let mut probes = service.probes;
-    probes.iter_mut().for_each(|probes| probes.live = None);
+    if let Some(probes) = &mut probes {
+        probes.live = None;
+        // Without a network, it does not have the address of its route.
+        let listening = probes.route.take().map(|route| hoist_proto::spec::Probe::until_listening(route.port));
+        probes.startup = probes.startup.take().or(listening);
+    }
 
     // Programs look up their own name, which no network gives this container.
     let hostname = service.hostname.filter(|name| !name.contains("{{")).unwrap_or_else(|| "drill".to_owned());

@@ -57,6 +57,7 @@ pub use links::ContainerLink;
 pub use logs::{LogMatches, LogSearch};
 pub use metrics::{BUCKET_BOUNDS, ContainerAction, EngineMetrics, Histogram};
 pub use model::*;
+pub use monitor::address_for_proxy;
 pub use runtimes::{OciRuntime, OciRuntimes};
 pub use spec::{MASKED_PATHS, READ_ONLY_PATHS};
 pub use streams::{AttachedStreams, ContainerStdin, LogEntry, LogStream, OutputChunk, ProcessOutput, StreamKind};

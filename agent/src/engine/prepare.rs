@@ -8,8 +8,8 @@ use hoist_image::{ImageId, Platform, PullOptions, Reference};
 use hoist_proto::{
     label,
     spec::{
-        ContainerSpec, FileContent, FileMount, NetworkAddresses, NetworkAttachment, Probe, PullPolicy, RegistryAuth,
-        Task, TaskState,
+        ContainerSpec, FileContent, FileMount, NetworkAddresses, NetworkAttachment, PullPolicy, RegistryAuth, Task,
+        TaskState,
     },
 };
 use hoist_toolbox::chain;
@@ -69,10 +69,8 @@ impl EngineMachine {
             join_mesh(&mut spec, mesh, given);
         }
         spec.pull = PullPolicy::Missing;
-        if let Some(port) =
-            task.spec.route_port.filter(|_| spec.probes.as_ref().is_none_or(|probes| probes.ready.is_none()))
-        {
-            spec.probes.get_or_insert_default().startup.get_or_insert_with(|| Probe::until_listening(port));
+        if let Some(target) = self.route_target(task) {
+            spec.probes.get_or_insert_default().route = Some(target);
         }
         let left = [self.claimed_anonymous_volumes(task), self.inner.handover.get(task)].concat();
         if task.spec.renew_anon_volumes {

@@ -6,10 +6,10 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use hoist_engine::{Container, ContainerListOptions, ContainerStatus, HealthStatus};
+use hoist_engine::{Container, ContainerListOptions, ContainerStatus, HealthStatus, address_for_proxy};
 use hoist_proto::{
     label,
-    spec::{NetworkMode, ProxyReport, Route, RouteBackend, RouteTable, RoutedService},
+    spec::{NetworkMode, ProxyReport, Route, RouteBackend, RouteTable, RouteTarget, RoutedService, Task},
 };
 use hoist_proxy::{Proxy, ProxyState};
 use hoist_toolbox::{blocking, json};
@@ -71,6 +71,16 @@ impl NodeRoutes {
 }
 
 impl EngineMachine {
+    /// Returns where the proxies will connect to a task, if it has a route.
+    pub(super) fn route_target(&self, task: &Task) -> Option<RouteTarget> {
+        let port = task.spec.route_port?;
+        let address = match task.spec.container.network_mode {
+            NetworkMode::Host => self.inner.records.data_path().or(Some(Ipv4Addr::LOCALHOST.into())),
+            _ => task.mesh().and_then(|given| given.addresses.first().copied()),
+        };
+        Some(RouteTarget { address, port })
+    }
+
     /// Keeps the proxy's table up to date; runs until cancelled.
     pub(super) async fn serve_routes(&self, cancel: CancellationToken) {
         let work = async { tokio::join!(self.configure_proxy(), self.save_routes(), self.inner.routes.report_state()) };
@@ -161,12 +171,9 @@ impl EngineMachine {
 
 /// Returns the address at which this machine reaches a running container.
 fn address(container: &Container) -> Option<IpAddr> {
-    let reachable = || container.endpoints.iter().filter(|endpoint| endpoint.host_interface.is_some());
-    let on_bridge = reachable().find(|endpoint| endpoint.gateway4.is_some()).or_else(|| reachable().next());
     let address = match container.spec.network_mode {
         NetworkMode::Host => Some(Ipv4Addr::LOCALHOST.into()),
-        _ => on_bridge
-            .and_then(|endpoint| endpoint.ipv4.map(|(v4, _)| v4.into()).or(endpoint.ipv6.map(|(v6, _)| v6.into()))),
+        _ => address_for_proxy(&container.endpoints),
     };
     address.filter(|_| container.state.status == ContainerStatus::Running)
 }

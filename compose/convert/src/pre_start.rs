@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use hoist_compose::model::{
     Dependency, DependencyCondition, Deploy, ExtensionFields, Healthcheck, PreStart, Project, RestartPolicy, Service,
+    hoist_keys,
 };
-use hoist_proto::label::PRE_START_OF;
+use hoist_proto::{label::PRE_START_OF, spec::Route};
 
 /// Label on a step's containers: the hash of the prepared service's definition, so that the steps run again when it
 /// changes.
@@ -73,7 +74,7 @@ fn completed() -> Dependency {
 }
 
 /// Builds a step's service from the service that it prepares. The step keeps its networks, mounts, environment and
-/// limits, but not its ports, addresses, names, health check and restart policy, so that it cannot be mistaken for the
+/// limits, but not its ports, routes, addresses, names, health check and restart policy, so that it cannot be mistaken for the
 /// service.
 fn as_service(service: &Service, step: &PreStart, name: &str, image: &str) -> Service {
     let mut made = service.clone();
@@ -110,6 +111,8 @@ fn as_service(service: &Service, step: &PreStart, name: &str, image: &str) -> Se
     made.pre_start.clear();
     made.post_start.clear();
     made.pre_stop.clear();
+    made.labels.retain(|key, _| key != Route::LABEL);
+    made.extensions.0.retain(|key, _| ![hoist_keys::ROUTE, hoist_keys::SCALE].contains(&key.as_str()));
     made
 }
 

@@ -4,7 +4,7 @@ use std::{str::FromStr, time::Duration};
 
 use hoist_proto::{
     cron::read_schedule,
-    spec::{AutoscalePolicy, FollowPolicy, Probe, ProbeMethod, Probes, ServiceQueueSettings, VersionTag},
+    spec::{AutoscalePolicy, FollowPolicy, Probe, ProbeMethod, Probes, ServiceQueueSettings, VersionTag, route_host},
 };
 use hoist_toolbox::{parse_bool, unit::compose_duration};
 use serde_json::{Map, Value};
@@ -151,11 +151,12 @@ pub fn probes(value: &Value) -> Result<Probes, KeyError> {
         ready: read("ready", DEFAULT_PROBE_RETRIES, DEFAULT_READY_START_PERIOD)?,
         live: read("live", DEFAULT_PROBE_RETRIES, Duration::ZERO)?,
         startup: read("startup", DEFAULT_STARTUP_RETRIES, Duration::ZERO)?,
+        route: None,
     })
 }
 
 fn probe(value: &Value, role: &str, retries: u32, start_period: Duration) -> Result<Probe, KeyError> {
-    let keys = ["http", "tcp", "grpc", "interval", "timeout", "retries", "start_period"];
+    let keys = ["http", "tcp", "grpc", "host", "interval", "timeout", "retries", "start_period"];
     let settings = Settings::new(value, &[PROBE, role], &keys)?;
     let methods = [
         settings.read("http", "PORT or PORT/PATH, such as 8000/up", |text| {
@@ -174,9 +175,16 @@ fn probe(value: &Value, role: &str, retries: u32, start_period: Duration) -> Res
         let parse = |text: &str| compose_duration(text).filter(|duration| *duration >= MIN_PROBE_INTERVAL);
         settings.read(key, "a duration of at least 10ms, such as 5s", parse)
     };
+
+    let host = settings.read("host", "a host name", |text| route_host(text).filter(|host| !host.starts_with('*')))?;
+    if host.is_some() && method == ProbeMethod::Tcp {
+        return Err(settings.error_at("host", "a tcp probe sends no host name; use http or grpc"));
+    }
+
     Ok(Probe {
         port,
         method,
+        host,
         interval: positive("interval")?.unwrap_or(DEFAULT_PROBE_INTERVAL),
         timeout: positive("timeout")?.unwrap_or(DEFAULT_PROBE_TIMEOUT),
         retries: settings.count("retries", 1_000_000)?.unwrap_or(retries),

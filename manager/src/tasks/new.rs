@@ -49,6 +49,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         let place = if file.secret { "/run/secrets" } else { "" };
         file.target = format!("{place}/{}", file.target);
     }
+    name_hosts_in_probes(service, &mut spec.container);
     spec.claim_scope = ClaimScope::of_labels(&service.spec.labels);
     if may_use_service_labels(&spec.container) {
         spec.service_labels.clone_from(&service.spec.labels);
@@ -78,6 +79,17 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         is_on_trial: false,
         is_recovered: false,
         adopted: None,
+    }
+}
+
+/// Gives probes the host name with which requests arrive at their port, unless they name one.
+fn name_hosts_in_probes(service: &Service, container: &mut ContainerSpec) {
+    let Some(probes) = &mut container.probes else { return };
+    let routes = service.spec.all_routes().unwrap_or_default();
+
+    for probe in probes.iter_mut().filter(|probe| probe.host.is_none()) {
+        let route = routes.iter().find(|route| route.port == probe.port && !route.host.starts_with('*'));
+        probe.host = route.map(|route| route.host.clone());
     }
 }
 

@@ -1,6 +1,6 @@
 //! Probes: checks that the engine makes over a container's network, so that the image needs no program for them.
 
-use std::{fmt, time::Duration};
+use std::{fmt, net::IpAddr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,24 @@ pub struct Probes {
     pub live: Option<Probe>,
     /// The others begin once this has succeeded. The container is restarted if it never does.
     pub startup: Option<Probe>,
+    /// The container is not healthy before it accepts connections there. Set by its node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub route: Option<RouteTarget>,
+}
+
+impl Probes {
+    /// Returns the probes that are set.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
+        [&mut self.ready, &mut self.live, &mut self.startup].into_iter().flatten()
+    }
+}
+
+/// Where the proxies connect to a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteTarget {
+    /// `None` for its address on one of the machine's own networks, which it only gets when it starts.
+    pub address: Option<IpAddr>,
+    pub port: u16,
 }
 
 /// A request that is repeated.
@@ -21,6 +39,9 @@ pub struct Probes {
 pub struct Probe {
     pub port: u16,
     pub method: ProbeMethod,
+    /// The host name in the request; `None` means `localhost`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     pub interval: Duration,
     pub timeout: Duration,
     /// The number of consecutive failures at which the probe has failed.
@@ -52,9 +73,17 @@ impl fmt::Display for Probe {
 }
 
 impl Probe {
-    /// Returns the startup probe of a routed container without one of its own: it has five minutes to open its port.
+    /// Returns the probe for the port of a route, which a container has five minutes to open.
     pub fn until_listening(port: u16) -> Self {
         let (interval, timeout) = (Duration::from_secs(5), Duration::from_secs(2));
-        Self { port, method: ProbeMethod::Tcp, interval, timeout, retries: 60, start_period: Duration::ZERO }
+        Self {
+            port,
+            method: ProbeMethod::Tcp,
+            host: None,
+            interval,
+            timeout,
+            retries: 60,
+            start_period: Duration::ZERO,
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hoist_proto::spec::Healthcheck;
 use tokio::time::Instant;
 
+use super::probes::Prober;
 use crate::container::ContainerHandle;
 use crate::exec::RunningExec;
 use crate::inner::EngineInner;
@@ -19,6 +20,8 @@ const DEFAULT_CHECK_RETRIES: u32 = 3;
 const MAX_CHECK_OUTPUT_BYTES: usize = 4096;
 /// The number of results to keep.
 const MAX_KEPT_RESULTS: usize = 5;
+/// For how long a container with a route is checked more often than it asks for, until it has passed.
+const EARLY_CHECK_PERIOD: Duration = Duration::from_secs(300);
 
 impl EngineInner {
     /// Starts the health checks of a container that has just been started or recovered, if it has any.
@@ -31,28 +34,15 @@ impl EngineInner {
         let ran = handle.cell().state.started_at.map(|at| self.options.clock.now().duration_since(at));
         let ran = ran.and_then(|age| Duration::try_from(age).ok()).unwrap_or_default();
         let begin = Instant::now().checked_sub(ran).unwrap_or_else(Instant::now);
-        let mut commands = candidate_commands(&check, &record.effective.shell);
+        let commands = candidate_commands(&check, &record.effective.shell);
 
         self.tasks.spawn(async move {
-            loop {
-                let pause = pause(&check, begin.elapsed(), handle.cell().state.health.as_ref());
-                tokio::select! {
-                    () = tokio::time::sleep(pause) => {}
-                    () = care.cancelled() => return,
-                    () = engine.closing.cancelled() => return,
-                }
-                if handle.status() != ContainerStatus::Running {
-                    continue;
-                }
-                let result = tokio::select! {
-                    result = probe(&engine, &handle, &check, &mut commands) => result,
-                    () = care.cancelled() => return,
-                    () = engine.closing.cancelled() => return,
-                };
-                engine.metrics.record_health_check(result.exit_code == 0);
-                if !care.is_cancelled() {
-                    engine.note_health(&handle, &check, result, begin.elapsed()).await;
-                }
+            let prober = Prober { engine, handle };
+            tokio::select! {
+                biased;
+                () = care.cancelled() => {}
+                () = prober.engine.closing.cancelled() => {}
+                () = repeat_checks(&prober, &check, commands, begin) => {}
             }
         });
     }
@@ -77,7 +67,44 @@ impl EngineInner {
     }
 }
 
-/// Returns how long to wait before the next check.
+/// Checks a container for as long as it runs. Requests may be waiting for one with a route, so that gets early checks
+/// between the regular ones. Their failures do not count.
+async fn repeat_checks(prober: &Prober, check: &Healthcheck, mut commands: Vec<Vec<String>>, begin: Instant) {
+    let Prober { engine, handle } = prober;
+    let mut awaits_route = prober.route().is_some();
+    let mut last_regular = Instant::now();
+    let mut regular_pause = pause(check, begin.elapsed(), handle.cell().state.health.as_ref());
+
+    loop {
+        let until_regular = regular_pause.saturating_sub(last_regular.elapsed());
+        let early = early_pause(begin.elapsed()).filter(|pause| awaits_route && *pause < until_regular);
+        tokio::time::sleep(early.unwrap_or(until_regular)).await;
+
+        let is_closed = awaits_route && prober.closed_route_port().await.is_some();
+        if handle.status() == ContainerStatus::Running && !(is_closed && early.is_some()) {
+            let result = probe(engine, handle, check, &mut commands).await;
+            let has_passed = result.exit_code == 0;
+
+            let counts = if has_passed { !is_closed } else { early.is_none() };
+            if counts {
+                awaits_route &= !has_passed;
+                engine.metrics.record_health_check(has_passed);
+                engine.note_health(handle, check, result, begin.elapsed()).await;
+            }
+        }
+
+        if early.is_none() {
+            last_regular = Instant::now();
+            regular_pause = pause(check, begin.elapsed(), handle.cell().state.health.as_ref());
+        }
+    }
+}
+
+fn early_pause(age: Duration) -> Option<Duration> {
+    (age < EARLY_CHECK_PERIOD).then(|| (age / 4).clamp(Duration::from_millis(100), Duration::from_secs(2)))
+}
+
+/// Returns how long to wait before the next regular check.
 fn pause(check: &Healthcheck, age: Duration, health: Option<&ContainerHealth>) -> Duration {
     let starting = health.is_none_or(|health| health.status == HealthStatus::Starting);
     let period = check.start_period.unwrap_or_default();

@@ -4,3 +4,6 @@ mod health;
 mod hooks;
 mod probe_request;
 mod probes;
+mod route_port;
+
+pub use route_port::address_for_proxy;

@@ -1,7 +1,7 @@
 //! The requests of probes, which are made from a container's network namespace to its own addresses.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -54,24 +54,11 @@ struct HealthCheckResponse {
     status: i32,
 }
 
-/// Makes a probe's request in a network namespace, or in the daemon's own. `addresses` are tried after the loopback ones.
-pub(super) async fn send(
-    probe: &Probe,
-    namespace: Option<PathBuf>,
-    addresses: impl Future<Output = Vec<IpAddr>>,
-) -> Result<(), ProbeFailure> {
+/// Makes a probe's request in a network namespace, or in the daemon's own, to the first of `addresses` that accepts it.
+pub(super) async fn send(probe: &Probe, namespace: Option<PathBuf>, addresses: &[IpAddr]) -> Result<(), ProbeFailure> {
     let request = async {
-        let mut stream = connect(namespace.clone(), Ipv4Addr::LOCALHOST.into(), probe.port).await;
-        if stream.is_err() {
-            for address in [Ipv6Addr::LOCALHOST.into()].into_iter().chain(addresses.await) {
-                if let Ok(connected) = connect(namespace.clone(), address, probe.port).await {
-                    stream = Ok(connected);
-                    break;
-                }
-            }
-        }
-        let stream = stream?;
-        let host = format!("localhost:{}", probe.port);
+        let stream = connect_to_any(namespace, addresses, probe.port).await?;
+        let host = probe.host.clone().unwrap_or_else(|| format!("localhost:{}", probe.port));
         match &probe.method {
             ProbeMethod::Tcp => Ok(()),
             ProbeMethod::Http { path } => get(stream, &host, path).await,
@@ -79,6 +66,17 @@ pub(super) async fn send(
         }
     };
     tokio::time::timeout(probe.timeout, request).await.unwrap_or(Err(ProbeFailure::Timeout(probe.timeout)))
+}
+
+async fn connect_to_any(namespace: Option<PathBuf>, addresses: &[IpAddr], port: u16) -> io::Result<TcpStream> {
+    let mut first_error = None;
+    for address in addresses {
+        match connect(namespace.clone(), *address, port).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    Err(first_error.unwrap_or_else(|| io::ErrorKind::AddrNotAvailable.into()))
 }
 
 async fn connect(namespace: Option<PathBuf>, address: IpAddr, port: u16) -> io::Result<TcpStream> {

@@ -1,6 +1,6 @@
 //! Runs a container's probes: `startup` first, then `ready` for its health and `live` for its restart.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use hoist_proto::spec::{Healthcheck, NetworkMode, Probe, Probes};
 use tokio::time::Instant;
 
-use super::probe_request;
+use super::{address_for_proxy, probe_request};
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::model::{ContainerStatus, HealthResult, HealthStatus};
@@ -33,15 +33,14 @@ impl EngineInner {
     }
 }
 
-struct Prober {
-    engine: Arc<EngineInner>,
-    handle: Arc<ContainerHandle>,
+pub(super) struct Prober {
+    pub(super) engine: Arc<EngineInner>,
+    pub(super) handle: Arc<ContainerHandle>,
 }
 
 impl Prober {
     async fn run(&self, probes: &Probes) {
-        if let Some(startup) = &probes.startup {
-            let result = self.wait_for_start(startup).await;
+        if let Some(result) = self.wait_until_started(probes).await {
             if result.exit_code != 0 {
                 return self.restart("startup", &result).await;
             }
@@ -49,6 +48,7 @@ impl Prober {
                 self.engine.note_health(&self.handle, &Healthcheck::default(), result, Duration::ZERO).await;
             }
         }
+
         let ready = async {
             if let Some(probe) = &probes.ready {
                 self.keep_health(probe).await;
@@ -60,6 +60,23 @@ impl Prober {
             }
         };
         tokio::join!(ready, live);
+    }
+
+    /// Waits for the startup probe, and then for the port of the route unless the ready probe sees to that.
+    async fn wait_until_started(&self, probes: &Probes) -> Option<HealthResult> {
+        let mut result = None;
+        if let Some(startup) = &probes.startup {
+            result = Some(self.wait_for_start(startup).await);
+        }
+
+        let has_failed = result.as_ref().is_some_and(|result| result.exit_code != 0);
+        let Some(route) = probes.route.filter(|_| probes.ready.is_none() && !has_failed) else { return result };
+
+        let listening = Probe::until_listening(route.port);
+        tokio::select! {
+            result = self.wait_for_start(&listening) => Some(result),
+            never = self.report_wrong_listeners(route.port) => match never {},
+        }
     }
 
     /// Returns the first success, or the last failure once the time for all retries has passed.
@@ -82,8 +99,14 @@ impl Prober {
             ..Healthcheck::default()
         };
         let began = Instant::now();
+        let mut has_passed = false;
         loop {
-            let result = self.ask(probe).await;
+            let mut result = self.ask(probe).await;
+            if !has_passed {
+                result = self.closed_route_port().await.unwrap_or(result);
+                has_passed = result.exit_code == 0;
+            }
+
             self.engine.metrics.record_health_check(result.exit_code == 0);
             self.engine.note_health(&self.handle, &rules, result, began.elapsed()).await;
             let status = self.handle.cell().state.health.as_ref().map(|health| health.status);
@@ -108,7 +131,7 @@ impl Prober {
     }
 
     /// Makes one request, as soon as the container is not paused or being stopped.
-    async fn ask(&self, probe: &Probe) -> HealthResult {
+    pub(super) async fn ask(&self, probe: &Probe) -> HealthResult {
         let running = self.handle.wait_until(|cell| {
             cell.state.pid.filter(|_| cell.state.status == ContainerStatus::Running && !cell.stopping)
         });
@@ -116,16 +139,23 @@ impl Prober {
         let namespace = (self.handle.record().spec.network_mode != NetworkMode::Host).then_some(namespace);
         let clock = &self.engine.options.clock;
         let start = clock.now();
-        let (exit_code, output) = match probe_request::send(probe, namespace, self.addresses()).await {
+        let (exit_code, output) = match probe_request::send(probe, namespace, &self.addresses(probe).await).await {
             Ok(()) => (0, String::new()),
             Err(error) => (1, format!("{probe}: {}", hoist_toolbox::chain(&error))),
         };
         HealthResult { start, end: clock.now(), exit_code, output }
     }
 
-    async fn addresses(&self) -> Vec<IpAddr> {
+    /// Returns the addresses to try. At the port of a route, only the one that the proxies use counts.
+    async fn addresses(&self, probe: &Probe) -> Vec<IpAddr> {
         let endpoints = self.engine.options.networks.endpoints_of(self.handle.id.as_str()).await;
-        endpoints.iter().filter_map(|endpoint| Some(endpoint.ipv4?.0.into())).collect()
+        let route = self.route().filter(|route| route.port == probe.port);
+        if let Some(address) = route.and_then(|route| route.address.or_else(|| address_for_proxy(&endpoints))) {
+            return vec![address];
+        }
+
+        let own = endpoints.iter().filter_map(|endpoint| Some(endpoint.ipv4?.0.into()));
+        [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into_iter().chain(own).collect()
     }
 
     async fn restart(&self, role: &str, result: &HealthResult) {

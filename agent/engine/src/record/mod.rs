@@ -63,7 +63,10 @@ impl ContainerRecord {
 
 /// Returns the health with which a container begins, if a check or a probe determines one.
 pub(crate) fn initial_health(spec: &ContainerSpec, effective: &EffectiveConfig) -> Option<ContainerHealth> {
-    let is_probed = spec.probes.as_ref().is_some_and(|probes| probes.ready.is_some() || probes.startup.is_some());
+    let is_probed = spec
+        .probes
+        .as_ref()
+        .is_some_and(|probes| probes.ready.is_some() || probes.startup.is_some() || probes.route.is_some());
     (effective.healthcheck.is_some() || is_probed).then(Default::default)
 }
 

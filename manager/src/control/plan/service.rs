@@ -48,6 +48,12 @@ pub(super) fn plan(
             let what = format!("service {:?} has x-hoist-probe, x-hoist-scale or x-hoist-update, which", wanted.key);
             protocol_version::require(planner.tables, Protocol::RELEASES, &what).map_err(ControlError::Precondition)?;
         }
+        if spec.task.container.probes.as_mut().is_some_and(|probes| probes.iter_mut().any(|probe| probe.host.is_some()))
+        {
+            let what = format!("service {:?} has a probe with a host, which", wanted.key);
+            protocol_version::require(planner.tables, Protocol::SAFE_RELEASES, &what)
+                .map_err(ControlError::Precondition)?;
+        }
         keep_autoscaled_count(planner.tables, &mut spec);
         scale(planner, wanted, &mut spec).map(|()| spec)
     };
