@@ -1,6 +1,6 @@
-//! Queries that the engine sends to the cluster before it creates, writes or deletes data.
+//! Queries that the engine sends to the cluster before it creates, writes or deletes data, or stops a container.
 
-use std::{fmt, path::PathBuf};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hoist_proto::spec::{Claim, ContainerSpec, ResourcesInUse};
@@ -32,6 +32,9 @@ pub trait ClusterData: fmt::Debug + Send + Sync {
 
     /// Names the task that has taken the place of a service's container, if one is known to have.
     fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<String>>;
+
+    /// Takes a container out of its routes until the result is dropped, and waits for its requests, at most for `timeout`.
+    fn drain<'a>(&'a self, id: &'a str, timeout: Option<Duration>) -> BoxFuture<'a, Option<Box<dyn Send>>>;
 
     /// Returns whether another node is known to have an image.
     fn is_on_other_node(&self, image: &str) -> BoxFuture<'_, bool>;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 
-use crate::limits::STALL_TIMEOUT;
+use crate::{cutoff::StreamCutoff, limits::STALL_TIMEOUT};
 
 type NextFrame<E> = Poll<Option<Result<Frame<Bytes>, E>>>;
 
@@ -53,24 +53,31 @@ impl Body for RequestBody {
 }
 
 /// The body of a response. `G` is kept until it has ended.
-#[derive(Debug)]
 pub(crate) enum ResponseBody<G> {
     /// An answer of the proxy itself.
     Text(Option<Bytes>),
     OfTask {
         body: Incoming,
+        /// Only set for a body of unknown length.
+        cutoff: Option<StreamCutoff>,
         _guards: G,
     },
 }
 
 impl<G: Unpin> Body for ResponseBody<G> {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame<hyper::Error> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame<Self::Error> {
         match &mut *self {
             Self::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
-            Self::OfTask { body, .. } => Pin::new(body).poll_frame(cx),
+            Self::OfTask { body, cutoff, .. } => {
+                // An error, so that the client does not take what it has received for the whole body.
+                if cutoff.take_if(|cutoff| cutoff.as_mut().poll(cx).is_ready()).is_some() {
+                    return Poll::Ready(Some(Err(io::Error::from(io::ErrorKind::ConnectionAborted).into())));
+                }
+                Pin::new(body).poll_frame(cx).map_err(Into::into)
+            }
         }
     }
 

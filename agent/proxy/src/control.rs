@@ -73,6 +73,9 @@ pub struct ProxyStatus {
     pub version: u64,
     /// The tasks that have left the table and still have requests.
     pub draining: BTreeSet<String>,
+    /// The services for which requests wait, because they have no task.
+    #[serde(default)]
+    pub awaited: BTreeSet<String>,
     /// By the name of the service.
     pub services: BTreeMap<String, ServiceTraffic>,
 }

@@ -5,12 +5,16 @@ use std::{sync::Arc, time::Instant};
 use hoist_proto::spec::{Route, RouteProtocol};
 use hoist_toolbox::chain;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, uri::Authority};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper::{
+    body::{Body, Incoming},
+    upgrade::OnUpgrade,
+};
 use hyper_util::rt::TokioIo;
 
 use crate::{
     access::client_address,
     body::{RequestBody, ResponseBody},
+    cutoff::{self, StreamCutoff},
     headers::{self, Origin, X_FORWARDED_PROTO, has_token},
     limits::{ClientConnection, OpenRequest},
     pool::{Lease, SendError},
@@ -167,11 +171,16 @@ impl Target {
                 .into_iter()
                 .for_each(|value| _ = response.headers_mut().append(header::SET_COOKIE, value));
         }
-        let guards = (open, counted, lease);
+
+        let cutoff = || cutoff::of_response(&response, &lease.upstream.in_the_way);
         match (is_switching, upgrade) {
-            (false, _) => Ok(response.map(|body| ResponseBody::OfTask { body, _guards: guards })),
+            (false, _) => {
+                let cutoff = response.body().size_hint().exact().is_none().then(cutoff);
+                Ok(response.map(|body| ResponseBody::OfTask { body, cutoff, _guards: (open, counted, lease) }))
+            }
             (true, Some(upgrade)) => {
-                tokio::spawn(tunnel(upgrade, hyper::upgrade::on(&mut response), guards));
+                let cutoff = cutoff();
+                tokio::spawn(tunnel(upgrade, hyper::upgrade::on(&mut response), cutoff, (open, counted, lease)));
                 Ok(response.map(|_| ResponseBody::Text(None)))
             }
             (true, None) => Err(OwnAnswer::new(StatusCode::BAD_GATEWAY, "The service has switched protocols unasked")),
@@ -255,8 +264,13 @@ impl Target {
     }
 }
 
-async fn tunnel(client: OnUpgrade, task: OnUpgrade, _guards: RequestGuards) {
-    if let Ok((client, task)) = tokio::try_join!(client, task) {
-        let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(task)).await;
+async fn tunnel(client: OnUpgrade, task: OnUpgrade, cutoff: StreamCutoff, _guards: RequestGuards) {
+    let Ok((client, task)) = tokio::try_join!(client, task) else { return };
+    let mut client = TokioIo::new(client);
+    let mut task = TokioIo::new(task);
+
+    tokio::select! {
+        _ = tokio::io::copy_bidirectional(&mut client, &mut task) => {}
+        () = cutoff => {}
     }
 }

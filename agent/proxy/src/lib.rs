@@ -16,6 +16,7 @@
 mod access;
 mod body;
 mod control;
+mod cutoff;
 mod forward;
 mod headers;
 mod limits;

@@ -4,7 +4,7 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, Weak,
         atomic::{
             AtomicBool, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
@@ -25,6 +25,7 @@ use tokio::{
     net::TcpStream,
     sync::{Notify, watch},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{body::RequestBody, lock::lock};
 
@@ -51,6 +52,8 @@ pub(crate) struct Upstream {
     pub address: SocketAddr,
     open: AtomicUsize,
     is_draining: AtomicBool,
+    /// Cancelled when requests wait for the task's successor, which may be waiting for the task's streams to end.
+    pub in_the_way: CancellationToken,
     connections: Mutex<Connections>,
     news: Arc<Notify>,
 }
@@ -136,13 +139,21 @@ impl Drop for Lease {
 pub(crate) struct TaskPool {
     protocol: RouteProtocol,
     upstreams: watch::Sender<Vec<Arc<Upstream>>>,
+    /// The tasks that have left, for as long as they have requests.
+    leaving: Mutex<Vec<Weak<Upstream>>>,
     turn: AtomicUsize,
     news: Arc<Notify>,
 }
 
 impl TaskPool {
     pub fn new(protocol: RouteProtocol, news: Arc<Notify>) -> Self {
-        Self { protocol, upstreams: watch::Sender::default(), turn: AtomicUsize::new(0), news }
+        Self {
+            protocol,
+            upstreams: watch::Sender::default(),
+            leaving: Mutex::default(),
+            turn: AtomicUsize::new(0),
+            news,
+        }
     }
 
     /// Replaces the tasks, and returns those that have left. These get no further requests.
@@ -153,14 +164,34 @@ impl TaskPool {
             .position(|known| known.task == task && known.address == address)
         {
             Some(at) => left.swap_remove(at),
-            None => {
-                let (open, is_draining, connections) = Default::default();
-                Arc::new(Upstream { task, address, open, is_draining, connections, news: self.news.clone() })
-            }
+            None => Arc::new(Upstream {
+                task,
+                address,
+                open: AtomicUsize::new(0),
+                is_draining: AtomicBool::new(false),
+                in_the_way: CancellationToken::new(),
+                connections: Mutex::default(),
+                news: self.news.clone(),
+            }),
         };
         self.upstreams.send_replace(tasks.map(upstream).collect());
         left.iter().for_each(|upstream| upstream.is_draining.store(true, SeqCst));
+
+        let mut leaving = lock(&self.leaving);
+        leaving.retain(|upstream| upstream.strong_count() > 0);
+        leaving.extend(left.iter().map(Arc::downgrade));
         left
+    }
+
+    pub fn has_waiting_requests(&self) -> bool {
+        // Only those subscribe.
+        self.upstreams.receiver_count() > 0
+    }
+
+    pub fn end_streams_of_leaving_tasks(&self) {
+        for upstream in lock(&self.leaving).iter().filter_map(Weak::upgrade) {
+            upstream.in_the_way.cancel();
+        }
     }
 
     pub fn close_idle_connections(&self) {
@@ -192,9 +223,10 @@ impl TaskPool {
         let (began, mut why) = (Instant::now(), None);
         while let Some(left) = wait.checked_sub(began.elapsed()) {
             let Some(mut lease) = self.choose(preferred) else {
+                let mut upstreams = self.upstreams.subscribe();
                 // The service may be asleep.
                 self.news.notify_one();
-                let _ = tokio::time::timeout(left, self.upstreams.subscribe().wait_for(|all| !all.is_empty())).await;
+                let _ = tokio::time::timeout(left, upstreams.wait_for(|all| !all.is_empty())).await;
                 continue;
             };
             let is_last_resort = lease.upstream.is_avoided();

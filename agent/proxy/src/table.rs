@@ -8,7 +8,7 @@ use std::{
 };
 
 use hoist_link::site::SiteCertificate;
-use hoist_proto::spec::{Route, RouteProtocol, RouteTable, ServedCertificate};
+use hoist_proto::spec::{Route, RouteProtocol, RouteTable, RoutedService, ServedCertificate};
 use percent_encoding::percent_decode_str;
 use rustls::sign::CertifiedKey;
 use tokio::sync::Notify;
@@ -57,6 +57,14 @@ fn by_host<'a, T>(map: &'a HashMap<String, T>, host: &str) -> Option<&'a T> {
     map.get(host).or_else(|| map.get(&format!("*.{}", host.split_once('.')?.1)))
 }
 
+fn tasks_behind(service: &RoutedService, route: &Route) -> impl Iterator<Item = (String, SocketAddr)> {
+    let has_first_port = service.routes.first().is_some_and(|first| first.port == route.port);
+    service.backends.iter().filter_map(move |task| {
+        let port = task.port.filter(|_| has_first_port).unwrap_or(route.port);
+        Some((task.id.clone(), SocketAddr::new(task.address?, port)))
+    })
+}
+
 impl ProxyTable {
     /// Builds the next table. Requests that this one has routed go on, and only to the tasks of the new one.
     pub fn successor(&self, settings: ProxySettings, routes: &RouteTable, news: &Arc<Notify>) -> Self {
@@ -68,17 +76,16 @@ impl ProxyTable {
             next.traffic.insert(service.name.clone(), traffic.clone());
             for route in &service.routes {
                 let key = (service.name.clone(), route.port, route.protocol);
-                let pool = self
-                    .pools
-                    .get(&key)
-                    .cloned()
-                    .unwrap_or_else(|| Arc::new(TaskPool::new(route.protocol, news.clone())));
-                let pool = next.pools.entry(key).or_insert(pool).clone();
-                let tasks = service
-                    .backends
-                    .iter()
-                    .filter_map(|task| Some((task.id.clone(), SocketAddr::new(task.address?, route.port))));
-                next.draining.extend(pool.set_tasks(tasks));
+                let pool = next.pools.entry(key).or_insert_with(|| {
+                    self.pool_for(service, route)
+                        .unwrap_or_else(|| Arc::new(TaskPool::new(route.protocol, news.clone())))
+                });
+                let pool = pool.clone();
+                next.draining.extend(pool.set_tasks(tasks_behind(service, route)));
+                if routes.awaited.contains(&service.name) {
+                    pool.end_streams_of_leaving_tasks();
+                }
+
                 let passwords = route.basic_auth.as_ref().map(|id| {
                     let users = self
                         .passwords
@@ -101,7 +108,8 @@ impl ProxyTable {
         next.hosts
             .values_mut()
             .for_each(|routes| routes.sort_by_key(|served| std::cmp::Reverse(served.route.path.len())));
-        let removed = self.pools.iter().filter(|(key, _)| !next.pools.contains_key(*key));
+        let is_kept = |pool| next.pools.values().any(|kept| Arc::ptr_eq(kept, pool));
+        let removed = self.pools.iter().filter(|(key, pool)| !next.pools.contains_key(*key) && !is_kept(*pool));
         let left: Vec<_> = removed.flat_map(|(_, pool)| pool.set_tasks(std::iter::empty())).collect();
         next.draining.extend(left);
         for (host, source) in &routes.certificates {
@@ -115,6 +123,20 @@ impl ProxyTable {
             next.certificates.extend(known.or_else(parsed).map(|certificate| (host.clone(), certificate)));
         }
         next
+    }
+
+    /// Returns the pool with which a route goes on. If the first route's port has changed, its waiting requests follow.
+    fn pool_for(&self, service: &RoutedService, route: &Route) -> Option<Arc<TaskPool>> {
+        if let Some(pool) = self.pools.get(&(service.name.clone(), route.port, route.protocol)) {
+            return Some(pool.clone());
+        }
+
+        let before = self.hosts.get(&route.host)?.iter().find(|served| served.route.path == route.path)?;
+        let has_moved = before.service == service.name
+            && before.route.protocol == route.protocol
+            && service.routes.first() == Some(route)
+            && service.routes.iter().all(|other| other.port != before.route.port);
+        has_moved.then(|| before.pool.clone())
     }
 
     pub fn trusts(&self, address: IpAddr) -> bool {
@@ -139,7 +161,9 @@ impl ProxyTable {
     }
 
     pub fn status(&self) -> ProxyStatus {
+        let awaited = self.pools.iter().filter(|(_, pool)| pool.has_waiting_requests());
         ProxyStatus {
+            awaited: awaited.map(|((service, ..), _)| service.clone()).collect(),
             version: self.version,
             draining: self
                 .draining

@@ -170,6 +170,10 @@ impl ClusterData for EngineMachine {
         })
     }
 
+    fn drain<'a>(&'a self, id: &'a str, timeout: Option<Duration>) -> BoxFuture<'a, Option<Box<dyn Send>>> {
+        Box::pin(async move { Some(Box::new(self.withdraw(id, timeout).await?) as Box<dyn Send>) })
+    }
+
     fn is_on_other_node(&self, image: &str) -> BoxFuture<'_, bool> {
         // An image's id is the digest of its configuration.
         let request = FindBlobRequest { digest: image.to_owned(), only_asks: true, ..FindBlobRequest::default() };

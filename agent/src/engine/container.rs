@@ -74,7 +74,11 @@ impl Containers for EngineMachine {
     async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
         // The managers would answer the exit during a restart with a second task.
         let found = self.inner.engine.inspect_settled(id).await.ok()?;
-        let status = status::from_container(&found, before);
+        let mut status = status::from_container(&found, before);
+        if status.is_serving() && self.inner.routed.is_withdrawn(id) {
+            status.health = HealthState::Starting;
+        }
+
         let unhealthy = if status.health == HealthState::Unhealthy { status::unhealthy(&found) } else { String::new() };
         let state = &found.state;
         let (is_up, exit_code, started) = (state.status.is_up(), state.exit_code, state.started_at);
@@ -158,6 +162,7 @@ impl EngineMachine {
     /// Starts watching a container for its task. A later task of the slot may take over both.
     pub(super) fn watch(&self, id: String, task: &Task) -> TaskContainer {
         self.inner.usage.assign(&id, task);
+        self.inner.routed.assign(&id, task);
 
         let news = Arc::new(Notify::new());
         let mut watched = self.inner.watched.lock().unwrap_or_else(PoisonError::into_inner);

@@ -29,6 +29,7 @@ mod deletion;
 mod describe;
 mod device_usage;
 mod devices;
+mod drain;
 mod images;
 mod labels;
 mod networks;
@@ -105,6 +106,7 @@ struct EngineMachineInner {
     progress: ProgressPublisher,
     attachments: NetworkAttachments,
     routes: NodeRoutes,
+    routed: drain::RoutedContainers,
     image_nodes: Arc<dyn ImageNodes>,
     /// The agent's own directory.
     dir: PathBuf,
@@ -145,6 +147,7 @@ impl EngineMachine {
             progress,
             attachments: NetworkAttachments::default(),
             routes: NodeRoutes::new(config.proxy.clone()),
+            routed: drain::RoutedContainers::default(),
             image_nodes: config.images.clone(),
             releases: Mutex::new(collect::load(&dir)),
             may_collect: Notify::new(),
@@ -205,6 +208,7 @@ impl EngineMachine {
             }
             if is_gone {
                 self.inner.usage.forget(&event.actor.id);
+                self.inner.routed.forget(&event.actor.id);
                 self.inner.resources.on_container_removed().await;
             }
         }

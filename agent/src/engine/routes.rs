@@ -62,6 +62,7 @@ impl NodeRoutes {
             self.report.send_modify(|report| {
                 (report.version, report.error, report.draining) = (status.version, error, status.draining);
                 (report.http_port, report.https_port) = (settings.http_port, settings.https_port);
+                report.awaited = status.awaited;
                 report.load = status.services.into_iter().map(|(service, traffic)| (service, traffic.load)).collect();
             });
             // The handle that this holds keeps the sender.
@@ -136,7 +137,13 @@ impl EngineMachine {
                 services.entry(name.clone()).or_insert_with(|| RoutedService { name, routes, backends: Vec::new() });
             if container.state.health.as_ref().is_none_or(|health| health.status == HealthStatus::Healthy) {
                 let (id, node) = (container.id.short().to_owned(), self.inner.node.clone());
-                service.backends.push(RouteBackend { id, node, container: None, address: address(&container) });
+                service.backends.push(RouteBackend {
+                    id,
+                    node,
+                    container: None,
+                    address: address(&container),
+                    port: None,
+                });
             }
         }
         services.into_values().chain(self.routed_dashboard()).collect()
@@ -144,8 +151,13 @@ impl EngineMachine {
 
     fn routed_dashboard(&self) -> Option<RoutedService> {
         let (routes, node) = (self.inner.routes.proxy.settings().dashboard_routes.clone(), self.inner.node.clone());
-        let backend =
-            RouteBackend { id: "dashboard".into(), node, container: None, address: Some(Ipv4Addr::LOCALHOST.into()) };
+        let backend = RouteBackend {
+            id: "dashboard".into(),
+            node,
+            container: None,
+            address: Some(Ipv4Addr::LOCALHOST.into()),
+            port: None,
+        };
         (!routes.is_empty()).then(|| RoutedService { name: "daemon.dashboard".into(), routes, backends: vec![backend] })
     }
 

@@ -1,6 +1,10 @@
 //! Keeps the table of the proxies up to date, and collects their reports. All of this is in the leader's memory only.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use hoist_proto::{
     id::{NodeId, TaskId},
@@ -25,7 +29,7 @@ struct RouteHubInner {
     /// `None` unless this manager leads.
     snapshot: watch::Sender<Option<Arc<RouteSnapshot>>>,
     reports: watch::Sender<BTreeMap<NodeId, ProxyReport>>,
-    containers_changed: Notify,
+    reports_changed: Notify,
 }
 
 impl RouteHub {
@@ -39,8 +43,9 @@ impl RouteHub {
 
     pub(crate) fn report(&self, node: NodeId, report: ProxyReport) {
         self.0.reports.send_modify(|reports| {
-            if reports.get(&node).map_or(&[][..], |before| &before.containers) != report.containers {
-                self.0.containers_changed.notify_one();
+            let before = reports.remove(&node).unwrap_or_default();
+            if before.containers != report.containers || before.awaited != report.awaited {
+                self.0.reports_changed.notify_one();
             }
             reports.insert(node, report);
         });
@@ -54,7 +59,7 @@ impl RouteHub {
             let is_stale = tokio::select! {
                 biased;
                 () = cancel.cancelled() => break,
-                () = self.0.containers_changed.notified() => true,
+                () = self.0.reports_changed.notified() => true,
                 wake = watch.next() => match wake {
                     WatchWakeup::Commits(commits) => {
                         commits.iter().flat_map(|commit| &commit.events).any(|event| affects_routes(event, has_routes))
@@ -80,11 +85,18 @@ impl RouteHub {
         self.0.reports.send_modify(|reports| {
             reports.retain(|node, _| nodes.contains_key(node));
             let down = reports.iter_mut().filter(|(node, _)| nodes[*node] == NodeState::Down);
-            down.for_each(|(_, report)| (report.load, report.draining, report.error) = Default::default());
+            for (_, report) in down {
+                report.load.clear();
+                report.draining.clear();
+                report.awaited.clear();
+                report.error = None;
+            }
         });
         let containers: Vec<RoutedService> =
             self.0.reports.borrow().values().flat_map(|report| report.containers.iter().cloned()).collect();
         let (mut now, index) = store.view_at(|tables, index| (table::snapshot(tables, &containers), index));
+        now.table.awaited = self.awaited_services(&now.table);
+
         let has_routes = !now.hosts.is_empty();
         self.0.snapshot.send_if_modified(|before| {
             now.table.version = before.as_ref().map_or(0, |before| before.table.version);
@@ -97,6 +109,12 @@ impl RouteHub {
             true
         });
         has_routes
+    }
+
+    fn awaited_services(&self, table: &RouteTable) -> BTreeSet<String> {
+        let reports = self.0.reports.borrow();
+        let unserved = table.services.iter().filter(|service| service.backends.is_empty()).map(|service| &service.name);
+        unserved.filter(|name| reports.values().any(|report| report.awaited.contains(*name))).cloned().collect()
     }
 
     /// Waits until the table meets a condition, and the nodes that respond serve that table. Returns whether they do.

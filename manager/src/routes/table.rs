@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::spec::{
-    CertificateIssuer, NetworkMode, NodeState, Route, RouteBackend, RouteTable, RouteTls, RoutedService, SecretText,
-    ServedCertificate, Service, ServiceLifecycle, Task, TaskState,
+    CertificateIssuer, NetworkMode, Node, NodeState, Route, RouteBackend, RouteTable, RouteTls, RoutedService,
+    SecretText, ServedCertificate, Service, ServiceLifecycle, Task, TaskState,
 };
 use hoist_store::Tables;
 
@@ -20,8 +20,9 @@ pub struct RouteSnapshot {
 pub(crate) fn routed_services(tables: &Tables) -> impl Iterator<Item = (&Arc<Service>, RoutedService)> {
     let routed = tables.services().iter().filter(|service| service.spec.task.route_port.is_some());
     routed.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running).map(|service| {
-        let (name, routes) = (service.spec.name.clone(), service.spec.all_routes().unwrap_or_default());
-        (service, RoutedService { name, routes, backends: backends(tables, service) })
+        let routes = service.spec.all_routes().unwrap_or_default();
+        let backends = backends(tables, service, &routes);
+        (service, RoutedService { name: service.spec.name.clone(), routes, backends })
     })
 }
 
@@ -62,22 +63,36 @@ pub(super) fn snapshot(tables: &Tables, containers: &[RoutedService]) -> RouteSn
     RouteSnapshot { table, hosts }
 }
 
-fn backends(tables: &Tables, service: &Service) -> Vec<RouteBackend> {
-    let backend = |task: &Arc<Task>| {
-        let node = tables.nodes().get(task.node.as_ref()?)?;
-        let address = match task.spec.container.network_mode {
-            NetworkMode::Host => node.data_path(),
-            _ => task.mesh().and_then(|given| given.addresses.first().copied()),
-        };
-        let (id, container) = (task.id.to_string(), task.status.container_id.clone());
-        let is_silent = node.status.state == NodeState::Down || node.status.late;
-        Some((is_silent, RouteBackend { id, node: node.id.clone(), container, address }))
-    };
+fn backends(tables: &Tables, service: &Service, routes: &[Route]) -> Vec<RouteBackend> {
     let serving =
         tables.tasks_of(&service.id).filter(|task| task.desired == TaskState::Running && task.status.is_serving());
     let ready = serving.filter(|task| !task.is_on_trial);
-    let (silent, answering): (Vec<_>, Vec<_>) = ready.filter_map(backend).partition(|(is_silent, _)| *is_silent);
+    let placed = ready.filter_map(|task| Some((task, tables.nodes().get(task.node.as_ref()?)?)));
+
+    let (silent, answering): (Vec<_>, Vec<_>) =
+        placed.partition(|(_, node)| node.status.state == NodeState::Down || node.status.late);
     // A silent node may only have lost its connection to the managers.
-    let chosen = if answering.is_empty() { silent } else { answering };
-    chosen.into_iter().map(|(_, backend)| backend).collect()
+    let mut candidates = if answering.is_empty() { silent } else { answering };
+
+    // The last one of each slot gets its requests. An old task stands by until its successor has proved itself.
+    candidates.sort_by_key(|(task, _)| {
+        (task.status.hook_error.is_none(), task.spec_hash == service.spec_hash, task.meta.created)
+    });
+    let by_slot: BTreeMap<_, _> = candidates.into_iter().map(|(task, node)| (task.slot_key(), (task, node))).collect();
+    by_slot.into_values().map(|(task, node)| backend(task, node, routes)).collect()
+}
+
+fn backend(task: &Task, node: &Node, routes: &[Route]) -> RouteBackend {
+    let address = match task.spec.container.network_mode {
+        NetworkMode::Host => node.data_path(),
+        _ => task.mesh().and_then(|given| given.addresses.first().copied()),
+    };
+
+    RouteBackend {
+        id: task.id.to_string(),
+        node: node.id.clone(),
+        container: task.status.container_id.clone(),
+        address,
+        port: task.spec.route_port.filter(|port| routes.iter().all(|route| route.port != *port)),
+    }
 }

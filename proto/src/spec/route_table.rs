@@ -23,6 +23,9 @@ pub struct RouteTable {
     pub passwords: BTreeMap<String, SecretText>,
     /// The answers to an ACME authority's HTTP challenges, by token.
     pub challenges: BTreeMap<String, String>,
+    /// The services that have no task, and for which a request waits at some proxy.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaited: BTreeSet<String>,
 }
 
 /// A service, or a container that has the label of a route.
@@ -43,6 +46,9 @@ pub struct RouteBackend {
     pub container: Option<String>,
     /// `None` if the task is not on the routing mesh. Its own node then finds the address of its container.
     pub address: Option<IpAddr>,
+    /// What takes the place of the first route's port, for a task from before that has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +70,8 @@ pub struct ProxyReport {
     pub https_port: u16,
     /// The tasks that have left the table and still have requests.
     pub draining: BTreeSet<String>,
+    /// The services for which requests wait, because they have no task.
+    pub awaited: BTreeSet<String>,
     /// By the name of the service.
     pub load: BTreeMap<String, ServiceLoad>,
     /// The node's own containers with routes, which only this node serves.

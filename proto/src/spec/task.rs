@@ -93,6 +93,11 @@ impl Task {
         }
     }
 
+    /// Returns what the tasks of a service that succeed each other have in common: a number, or a global service's node.
+    pub fn slot_key(&self) -> (u32, Option<&NodeId>) {
+        (self.slot, self.node.as_ref().filter(|_| self.slot == 0))
+    }
+
     /// Returns the task's address on the routing mesh. No definition names that network; the task's ports are then open
     /// on every node.
     pub fn mesh(&self) -> Option<&NetworkAddresses> {

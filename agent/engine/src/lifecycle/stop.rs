@@ -22,6 +22,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 impl EngineInner {
     pub(crate) async fn stop(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
+        let _withdrawal = self.drain(&handle, options).await;
         let _op = self.lock_to_stop(&handle, options.timeout).await?;
         if handle.status() == ContainerStatus::Restarting {
             handle.change(|cell| {
@@ -41,6 +42,16 @@ impl EngineInner {
         self.publish(&handle, "stop", &[]);
         handle.sync_state().await;
         Ok(())
+    }
+
+    /// Lets a container that has a route finish its requests. It gets no new ones until the result is dropped.
+    async fn drain(&self, handle: &ContainerHandle, options: &StopOptions) -> Option<Box<dyn Send>> {
+        let timeout = match options.timeout {
+            Some(StopTimeout::After(timeout)) => Some(timeout),
+            Some(StopTimeout::Never) | None => None,
+        };
+        let cluster = self.cluster_data().filter(|_| handle.status() == ContainerStatus::Running)?;
+        cluster.drain(handle.id.as_str(), timeout).await
     }
 
     /// Takes `op`. An earlier stop holds it for its whole grace period, which a shorter `timeout` ends.
@@ -190,6 +201,7 @@ impl EngineInner {
 
     pub(crate) async fn restart(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
+        let _withdrawal = self.drain(&handle, options).await;
         let _op = self.lock_to_stop(&handle, options.timeout).await?;
         let _restart = handle.restart.lock().await;
         match handle.status() {

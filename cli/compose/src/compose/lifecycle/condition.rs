@@ -14,10 +14,22 @@ const MAX_STARTUP_EXITS: u32 = 3;
 
 /// Waits until a container that has been started meets a condition. Fails if it cannot meet it any more.
 pub async fn wait_for(context: &Context, container: &Container, condition: DependencyCondition) -> Result<(), Failure> {
-    if matches!(condition, DependencyCondition::ServiceStarted) {
-        return Ok(());
+    match why_unmet(context, container, condition).await? {
+        Some(why) => Err(Failure::new(format!("dependency failed to start: container {} {why}", container.name()))),
+        None => Ok(()),
     }
-    let failed = |why: &str| Failure::new(format!("dependency failed to start: container {} {why}", container.name()));
+}
+
+/// Like [`wait_for`], but returns what has happened to the container instead.
+pub async fn why_unmet(
+    context: &Context,
+    container: &Container,
+    condition: DependencyCondition,
+) -> Result<Option<String>, Failure> {
+    if matches!(condition, DependencyCondition::ServiceStarted) {
+        return Ok(None);
+    }
+
     let needs_health = matches!(condition, DependencyCondition::ServiceHealthy);
     let path = format!("/containers/{}/json", path_segment(&container.id));
     loop {
@@ -25,13 +37,13 @@ pub async fn wait_for(context: &Context, container: &Container, condition: Depen
         let state = found.state;
         let has_exited = if state.restarting { found.restart_count >= MAX_STARTUP_EXITS } else { !state.running };
         if has_exited {
-            return if state.exit_code == 0 { Ok(()) } else { Err(failed(&format!("exited ({})", state.exit_code))) };
+            return Ok((state.exit_code != 0).then(|| format!("exited ({})", state.exit_code)));
         }
         if needs_health && !state.restarting {
             match state.health.as_ref().map(|health| health.status.as_str()) {
                 Some("starting") => {}
-                Some("unhealthy") => return Err(failed("is unhealthy")),
-                _ => return Ok(()),
+                Some("unhealthy") => return Ok(Some("is unhealthy".to_owned())),
+                _ => return Ok(None),
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;

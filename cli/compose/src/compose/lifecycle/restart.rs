@@ -9,7 +9,11 @@ use hoist_proto::{
     spec::{ProjectEvent, ServiceLifecycle, StartOptions},
 };
 
-use super::{change, condition::wait_for, print_containers, send_to_each};
+use super::{
+    change,
+    condition::{wait_for, why_unmet},
+    print_containers, send_to_each,
+};
 use crate::compose::{
     args::{ProjectArgs, RestartArgs},
     containers::{Container, ContainerSelection, owner},
@@ -44,8 +48,9 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
     let started = start_alone(context, args, &known.name, stopped).await;
 
     accept_deleted_paths(context, &known.name, &found).await;
+    let routed = routed_services(context, &known.name).await;
     let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "restart");
-    let restarted = restart_in_order(context, &mut board, found, restart).await;
+    let restarted = restart_in_order(context, &mut board, found, &routed, restart).await;
     board.finish();
     started.and(restarted).map(|()| Exit::OK)
 }
@@ -112,16 +117,49 @@ async fn accept_deleted_paths(context: &Context, project: &str, containers: &[Co
     }
 }
 
+/// Returns the services that have routes. Without a manager that knows them, their containers can still be restarted.
+async fn routed_services(context: &Context, name: &str) -> BTreeSet<String> {
+    let services =
+        project::records(context, name).await.ok().flatten().into_iter().flat_map(|records| records.services);
+    let routed = services.filter(|service| service.spec.task.route_port.is_some());
+    routed.filter_map(|service| Some(service.spec.compose?.service)).collect()
+}
+
+/// Leaves all running replicas of a routed service but one for `later`, so that they serve meanwhile.
+fn one_replica_at_a_time(due: Vec<Container>, routed: &BTreeSet<String>, later: &mut Vec<Container>) -> Vec<Container> {
+    let mut begun = BTreeSet::new();
+    let (now, waiting): (Vec<_>, Vec<_>) = due.into_iter().partition(|container| {
+        !container.is_running() || !routed.contains(container.service()) || begun.insert(container.service().to_owned())
+    });
+
+    later.extend(waiting);
+    now
+}
+
+async fn wait_for_earlier_replica(context: &Context, next: &Container, restarted: &[Container]) -> Result<(), Failure> {
+    let Some(earlier) = restarted.iter().rfind(|other| other.service() == next.service()) else { return Ok(()) };
+    let Some(why) = why_unmet(context, earlier, DependencyCondition::ServiceHealthy).await? else { return Ok(()) };
+
+    let name = earlier.name();
+    let message = format!("container {name} {why} after its restart, so the other replicas keep running");
+    Err(Failure::new(message).hint(format!("see \"hoist logs {name}\"")))
+}
+
 async fn restart_in_order(
     context: &Context,
     board: &mut ProgressBoard,
     mut left: Vec<Container>,
+    routed: &BTreeSet<String>,
     flags: &RestartArgs,
 ) -> Result<(), Failure> {
     let timeout = flags.timeout.map(|seconds| seconds.to_string());
     let mut restarted: Vec<Container> = Vec::new();
     while !left.is_empty() {
-        let next = take_independent(&mut left);
+        let next = one_replica_at_a_time(take_independent(&mut left), routed, &mut left);
+        for container in next.iter().filter(|container| routed.contains(container.service())) {
+            wait_for_earlier_replica(context, container, &restarted).await?;
+        }
+
         for dependency in next.iter().flat_map(dependencies).filter(|dependency| dependency.restart) {
             let condition = match dependency.condition {
                 "service_healthy" => DependencyCondition::ServiceHealthy,
