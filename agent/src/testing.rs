@@ -30,6 +30,7 @@ pub(crate) fn task() -> Task {
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        has_interim_name: false,
         adopted: None,
     }
 }

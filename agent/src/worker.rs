@@ -349,6 +349,7 @@ impl Worker {
                     let status = std::mem::take(&mut known.status);
                     let changed = known.desired != task.desired
                         || known.spec != task.spec
+                        || known.name != task.name
                         || known.signal != task.signal
                         || known.is_on_trial != task.is_on_trial;
                     *known = task.clone();

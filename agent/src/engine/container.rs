@@ -48,6 +48,24 @@ impl Containers for EngineMachine {
         self.inner.engine.withhold_ports(id, withholds).await.map_err(|error| chain(&error))
     }
 
+    async fn rename(&self, id: &str, task: &Task) -> Result<(), String> {
+        let engine = &self.inner.engine;
+        if let Some(holder) = engine.inspect(&task.name).await.ok().filter(|holder| holder.name == task.name) {
+            if holder.id.as_str() == id {
+                return Ok(());
+            }
+
+            // A predecessor that had failed was only stopped.
+            let is_own = holder.spec.labels.get(TASK_SERVICE).is_some_and(|service| *service == task.service.as_str());
+            if is_own && !holder.state.status.is_up() {
+                self.remove(holder.id.as_str(), task).await?;
+            }
+        }
+
+        self.inner.handover.forget(task);
+        engine.rename(id, &task.name).await.map_err(|error| chain(&error))
+    }
+
     fn skip_restart_delay(&self, id: &str) {
         self.inner.engine.skip_restart_delay(id);
     }

@@ -319,7 +319,9 @@ fn has_addresses(there: &ContainerSpec, task: &Task) -> bool {
 fn say_where_it_runs(spec: &mut ContainerSpec, task: &Task) {
     let service = spec.labels.get(label::SERVICE).map_or(task.service_name.as_str(), String::as_str).to_owned();
     let node = hoist_toolbox::host_name();
-    for (name, value) in [("HOIST_SERVICE", service), ("HOIST_TASK", spec.name.clone()), ("HOIST_NODE", node)] {
+    let lasting_name =
+        spec.name.rsplit_once('-').filter(|_| task.has_interim_name).map_or(&*spec.name, |(name, _)| name);
+    for (name, value) in [("HOIST_SERVICE", service), ("HOIST_TASK", lasting_name.to_owned()), ("HOIST_NODE", node)] {
         let said = spec.env.iter().any(|variable| variable.split('=').next() == Some(name));
         if !said {
             spec.env.push(format!("{name}={value}"));

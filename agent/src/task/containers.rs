@@ -39,6 +39,12 @@ pub trait Containers: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Gives a container the name that its task has now.
+    async fn rename(&self, id: &str, task: &Task) -> Result<(), String> {
+        let _ = (id, task);
+        Ok(())
+    }
+
     /// Lets a container that is waiting for its restart have it now.
     fn skip_restart_delay(&self, id: &str) {
         let _ = id;

@@ -163,6 +163,8 @@ impl TaskDriver {
 
     async fn step(&mut self) -> NextStep {
         let task = &self.desired.borrow_and_update().clone();
+        self.take_slot_name(task).await;
+
         let state = self.status.state;
         match task.desired {
             TaskState::Remove => return self.remove(task).await,

@@ -1,8 +1,8 @@
-//! Lets a task wait for a container, a host port or an address that another one is giving up.
+//! Lets a task wait for a container, a name, a host port or an address that another one is giving up.
 
 use std::net::IpAddr;
 
-use hoist_proto::spec::{Protocol, Task, TaskState};
+use hoist_proto::spec::{Protocol, Task, TaskState, TaskStatus};
 
 use super::TaskDriver;
 
@@ -28,6 +28,21 @@ fn claims(task: &Task) -> impl Iterator<Item = Claim<'_>> {
 }
 
 impl TaskDriver {
+    /// Renames a container that has started beside its predecessor, once the managers have passed that one's name on.
+    pub(super) async fn take_slot_name(&mut self, task: &Task) {
+        if self.status.has_interim_name == task.has_interim_name {
+            return;
+        }
+
+        if let Some(id) = self.status.container_id.as_ref().filter(|_| !task.has_interim_name) {
+            if let Err(error) = self.machine().rename(id, task).await {
+                tracing::warn!(task = %task.id, name = task.name, error, "cannot rename the task's container");
+            }
+            self.container = self.find_container(task).await;
+        }
+        self.set(TaskStatus { has_interim_name: task.has_interim_name, ..self.status.clone() });
+    }
+
     /// Returns whether another task is still stopping the container of this name, which belongs to one task at a time.
     pub(super) fn waits_for_container(&self, task: &Task) -> bool {
         let is_being_cleared = self.worker.clearing().contains(&task.name);

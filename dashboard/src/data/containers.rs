@@ -440,6 +440,7 @@ mod tests {
             rejected_on: Vec::new(),
             is_on_trial: false,
             is_recovered: false,
+            has_interim_name: false,
             adopted: None,
         }
     }

@@ -82,6 +82,7 @@ fn task(service: &ServiceId, spread: bool) -> Task {
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        has_interim_name: false,
         adopted: None,
     }
 }

@@ -62,6 +62,7 @@ fn task(service: &ServiceId) -> Task {
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        has_interim_name: false,
         adopted: None,
     }
 }

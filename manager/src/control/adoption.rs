@@ -107,6 +107,7 @@ fn follows_containers(tables: &Tables, service: &Service) -> bool {
     let is_busy = |task: &Task| match (task.desired, task.status.state) {
         (TaskState::Remove, _) => true,
         (_, state) if state.is_final() => false,
+        _ if task.status.has_interim_name => true,
         (TaskState::Running, TaskState::Running) => {
             task.spec.restart.is_some()
                 && task.status.health == HealthState::Unhealthy

@@ -75,6 +75,13 @@ fn begin(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
     stop(tx, &service.id, checkpoint)
 }
 
+/// The first step stops the service, so it waits until the new release could start.
+fn has_due_step(tables: &Tables, id: &ServiceId) -> bool {
+    let is_early =
+        || tables.services().get(id).is_some_and(|service| tasks::release::awaits_dependencies(tables, service));
+    checkpoints::next_step(tables, id).is_some_and(|step| step != CheckpointStep::Begin || !is_early())
+}
+
 impl ControlApi {
     /// Returns the services for which [`Self::advance_checkpoint`] has something to do.
     pub fn services_with_checkpoint_work(&self) -> BTreeSet<ServiceId> {
@@ -86,7 +93,7 @@ impl ControlApi {
                 .filter(|service| service.spec.follow.is_some())
                 .map(|service| &service.id)
                 .chain(saved);
-            all.filter(|id| checkpoints::next_step(tables, id).is_some()).cloned().collect()
+            all.filter(|id| has_due_step(tables, id)).cloned().collect()
         })
     }
 

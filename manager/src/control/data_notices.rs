@@ -28,7 +28,7 @@ pub(super) fn of_change(tables: &Tables, service: &Service) -> Vec<String> {
 }
 
 fn stops_first(tables: &Tables, service: &Service) -> Option<String> {
-    if tasks::update_config(service).order != UpdateOrder::StartFirst {
+    if service.spec.update.is_none() || tasks::update_config(service).order != UpdateOrder::StartFirst {
         return None;
     }
 

@@ -325,7 +325,9 @@ pub(super) fn changed(
         return Ok(service);
     }
 
-    service.previous = Some(Box::new(there.spec.clone()));
+    if there.previous.is_none() || !crate::tasks::release::is_unproven(tx, there) {
+        service.previous = Some(Box::new(there.spec.clone()));
+    }
     // A paused update continues when the service is written again.
     let unfinished = there.update.as_ref().is_some_and(|update| update.completed.is_none());
     service.update = (unfinished || service.spec_hash != there.spec_hash).then(|| UpdateStatus {

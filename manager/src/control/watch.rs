@@ -5,6 +5,7 @@ mod order;
 mod outcome;
 mod removals;
 mod steady;
+mod verdict;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -32,11 +33,11 @@ use crate::ProgressEvent;
 pub(crate) use label::label;
 use order::StartOrder;
 pub(crate) use outcome::{
-    OperationProgress, all_accepted, all_containers_gone, all_gone, all_published, all_stopped, all_up, is_stuck,
-    out_of_reach,
+    OperationProgress, all_containers_gone, all_gone, all_published, all_stopped, all_up, is_stuck, out_of_reach,
 };
 use removals::RemovalOutcome;
 pub(crate) use removals::RemovalReports;
+use verdict::OwnReleases;
 
 /// Each check reads all services of a request. The delay before the next check is this multiple of the check's
 /// duration, so that watching a large project costs little compared with starting it.
@@ -60,6 +61,7 @@ pub(crate) struct ProgressWatcher {
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
     order: StartOrder,
+    releases: OwnReleases,
     /// When the latest task of each container was created, even if that task is gone.
     latest: HashMap<(Option<NodeId>, String), Timestamp>,
     told: BTreeMap<TaskId, (ReportedTaskState, Arc<Task>)>,
@@ -91,6 +93,7 @@ impl ProgressWatcher {
             services: BTreeSet::new(),
             began: store.clock().now(),
             order: StartOrder::default(),
+            releases: OwnReleases::default(),
             latest: HashMap::new(),
             told: BTreeMap::new(),
             removals: RemovalReports::default(),
@@ -107,6 +110,7 @@ impl ProgressWatcher {
     pub(crate) fn record_baseline(&mut self, tables: &Tables, services: impl IntoIterator<Item = ServiceId>) {
         self.services.extend(services);
         self.order = StartOrder::new(tables, &self.services);
+        self.releases = OwnReleases::of(tables, self.services.iter());
         let tasks = self.services.iter().flat_map(|service| tables.tasks_of(service));
         self.told = tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect();
     }
@@ -146,11 +150,17 @@ impl ProgressWatcher {
         }
     }
 
-    /// Records whose health the request waits for: that of `all` services, or of those that others depend on.
+    /// Records whose health the request waits for: that of `all` services, or of routed releases and dependencies.
     pub(crate) fn await_health(&mut self, services: &[ServiceId], all: bool) {
         self.awaited = self.store.view(|tables| {
             let needed = outcome::waited_for(tables, services).into_iter();
-            needed.filter_map(|name| tables.services().named(name)).map(|service| service.id.clone()).collect()
+            let own = services.iter().filter_map(|id| tables.services().get(id));
+            let routed = own.filter(|service| outcome::is_routed_release(service));
+            needed
+                .filter_map(|name| tables.services().named(name))
+                .chain(routed)
+                .map(|service| service.id.clone())
+                .collect()
         });
         if all {
             self.awaited.extend(services.iter().cloned());
@@ -172,6 +182,7 @@ impl ProgressWatcher {
                 // Read the tasks and the outcome from one view, so that the change that completes the request is
                 // reported too.
                 let (tasks, outcome) = self.store.view(|tables| (self.tasks(tables), outcome(tables, &self.removals)));
+                self.store.view(|tables| self.releases.check(tables))?;
                 self.report_changes(tasks).await;
                 match outcome {
                     OperationProgress::Done => return Ok(()),

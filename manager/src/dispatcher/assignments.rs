@@ -191,6 +191,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        has_interim_name: false,
         adopted: None,
     })
 }
@@ -288,7 +289,8 @@ fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
 /// never changes.
 pub(super) fn mark(task: &Task) -> TaskFingerprint {
     let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
-    TaskFingerprint::from(task.is_on_trial) << 23
+    TaskFingerprint::from(task.has_interim_name) << 24
+        | TaskFingerprint::from(task.is_on_trial) << 23
         | TaskFingerprint::from(task.checkpoint_on_stop) << 22
         | TaskFingerprint::from(task.signal.is_some()) << 21
         | (task.desired as TaskFingerprint) << 17

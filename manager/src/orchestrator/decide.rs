@@ -10,10 +10,10 @@ use hoist_proto::{
 use hoist_scheduler::faulty_device;
 use hoist_store::Tables;
 
-use super::{ReconcileDecision, ReconcileStep, job, reaper, slot, update};
+use super::{ReconcileDecision, ReconcileStep, handover, job, reaper, slot, update};
 use crate::{
     placement,
-    tasks::{self, RestartVerdict, verdict},
+    tasks::{self, RestartVerdict, release, verdict},
 };
 
 /// The input of a pass, and its decisions so far.
@@ -123,6 +123,9 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
             *decision_wake = Some(decision_wake.map_or(at, |wake| wake.min(at)));
             return false;
         }
+        if handover::awaits_predecessor(tables, service, task) {
+            return false;
+        }
         // Like the engine's restarts, these do not wait for dependencies, which may never be ready again.
         if tasks::is_restart(task) && task.spec.restart.as_ref().is_some_and(|policy| policy.follows_compose) {
             return true;
@@ -130,7 +133,7 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
         *may_start.get_or_insert_with(|| {
             let has_dependencies = tasks::may_start(tables, service);
             awaited = has_dependencies.then(|| tasks::starts_after_others(tables, service)).flatten();
-            has_dependencies && awaited.is_none()
+            if has_dependencies { awaited.is_none() } else { release::may_resume(tables, service) }
         })
     };
     let mut wake = context.decision.wake;
@@ -160,6 +163,13 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
     context.decision.steps.extend(started);
     context.decision.wake = wake;
     context.decision.awaits.extend(awaited.map(|other| other.id.clone()));
+
+    // It matters to such a service if a dependency of its dependencies fails.
+    if release::outlasts_dependencies(service) {
+        let unmet = release::unmet_dependencies(tables, service).into_iter();
+        let others = unmet.filter_map(|(dependency, _)| tables.services().named(&dependency.service));
+        context.decision.awaits.extend(others.map(|other| other.id.clone()));
+    }
 }
 
 /// Whether the task has run to its end and should stay ended, whatever happens to its node.

@@ -3,7 +3,7 @@
 //! A task on a node that is down gets a successor at once, but is only told to stop when that successor has a node. So a task
 //! that cannot run elsewhere, for whatever reason, is still wanted when its node comes back.
 
-use hoist_proto::spec::{Service, Task, TaskState, UpdateOrder};
+use hoist_proto::spec::{Service, Task, TaskState};
 
 use super::{
     decide::{ReconcileContext, displaced, is_done},
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     placement,
-    tasks::{PredecessorState, is_exclusive, is_lost, may_be_running, predecessor, update_config, why_stops_first},
+    tasks::{PredecessorState, can_overlap, is_lost, may_be_running, predecessor},
 };
 
 /// Stops lost tasks that were replaced, and withdraws successors that are no longer needed. Returns whether it did the
@@ -38,12 +38,7 @@ pub(super) fn settle(context: &mut ReconcileContext<'_>, service: &Service, slot
 
 /// Whether a task's successor starts while the task still runs.
 pub(super) fn starts_first(context: &ReconcileContext<'_>, service: &Service, task: &Task) -> bool {
-    update_config(service).order == UpdateOrder::StartFirst
-        && task.status.state == TaskState::Running
-        && !is_exclusive(context.tables, task)
-        && why_stops_first(context.tables, service, task).is_none()
-        // A replica in the queue has one allocation.
-        && task.spec.queue.is_none()
+    task.status.state == TaskState::Running && can_overlap(context.tables, service, task)
 }
 
 /// Replaces a task that cannot stay on its node; returns whether it did.

@@ -6,6 +6,8 @@
 
 mod decide;
 mod failover;
+mod failure;
+mod handover;
 mod job;
 mod reaper;
 mod rebalance;

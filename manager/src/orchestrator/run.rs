@@ -159,6 +159,10 @@ fn is_routine(memory: &OrchestratorState, tables: &Tables, before: &Task, after:
     if came && (is_lost(tables, after) || displaced(tables, service, after).is_some()) {
         return false;
     }
+    // The predecessor of a routed task waits until that is prepared, or serves.
+    if after.spec.route_port.is_some() && to >= TaskState::Ready {
+        return false;
+    }
     to < TaskState::Running || is_settled(memory, service, after)
 }
 

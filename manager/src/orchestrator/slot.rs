@@ -16,7 +16,7 @@ use super::{
     decide::{ReconcileContext, is_done},
     run::MAX_STEPS_PER_TRANSACTION,
 };
-use crate::tasks::{is_lost, is_unreachable, new_task};
+use crate::tasks::{is_lost, is_unreachable, new_task, release::is_abandoned};
 
 /// A position in a service that one task fills at a time.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub(crate) struct ServiceSlot {
     pub(crate) node: Option<NodeId>,
     /// Whether the service needs a task in this slot.
     pub(crate) wanted: bool,
-    /// All tasks of the slot, oldest first.
+    /// All tasks of the slot, oldest first. Abandoned ones come before the others, as no successor builds on them.
     pub(crate) tasks: Vec<Arc<Task>>,
 }
 
@@ -63,7 +63,7 @@ impl ServiceSlot {
 }
 
 fn oldest_first(slot: &mut ServiceSlot) {
-    slot.tasks.sort_by_key(|task| (task.meta.created, task.meta.version, task.id.clone()));
+    slot.tasks.sort_by_key(|task| (!is_abandoned(task), task.meta.created, task.meta.version, task.id.clone()));
 }
 
 /// Returns the slots of a replicated service: those that have tasks, and as many of the empty ones as one pass fills.

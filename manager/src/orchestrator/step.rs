@@ -21,6 +21,7 @@ pub(crate) enum ReconcileStep {
     Create { task: Box<Task>, cause: String },
     Desire { task: TaskId, name: String, desired: TaskState, cause: String },
     Start { task: TaskId, name: String, with: BTreeMap<String, String> },
+    Rename { task: TaskId, name: String },
     Forget { task: TaskId, name: String, cause: String },
     Service { service: Box<Service>, cause: String },
     RemoveService { service: ServiceId, name: String },
@@ -77,6 +78,7 @@ impl fmt::Display for ReconcileStep {
             }
             Self::Desire { name, desired, cause, .. } => write!(f, "{name} is to be {desired} ({cause})"),
             Self::Start { name, .. } => write!(f, "{name} is to be running (nothing to wait for)"),
+            Self::Rename { task, name } => write!(f, "rename {task} to {name} (its predecessor is gone)"),
             Self::Forget { name, cause, .. } => write!(f, "forget {name} ({cause})"),
             Self::Service { service, cause } => write!(f, "write service {} ({cause})", service.spec.name),
             Self::RemoveService { name, .. } => write!(f, "remove service {name}"),
@@ -125,6 +127,10 @@ impl ReconcileStep {
             Self::Start { task, with, .. } => tx.modify::<Task>(&task, |task| {
                 task.desired = TaskState::Running;
                 task.started_with = with;
+            }),
+            Self::Rename { task, name } => tx.modify::<Task>(&task, |task| {
+                task.name = name;
+                task.has_interim_name = false;
             }),
             Self::Forget { task, .. } => tx.remove::<Task>(&task),
             Self::Service { service, .. } => tx.put(*service).and_then(|()| checkpoints::note_readiness(tx)),

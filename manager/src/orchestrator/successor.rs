@@ -12,8 +12,8 @@ use super::{ReconcileStep, decide::ReconcileContext, slot::ServiceSlot, update::
 use crate::{
     networks::is_cluster,
     tasks::{
-        RestartVerdict, container_name, is_exclusive, is_lost, is_moved, is_on_one_machine, may_be_running, new_task,
-        rejection_pause, restarts, saturating_add_time, verdict,
+        RestartVerdict, container_name, give_interim_name, is_exclusive, is_lost, is_moved, is_on_one_machine,
+        may_be_running, new_task, rejection_pause, release, restarts, saturating_add_time, verdict,
     },
 };
 
@@ -26,7 +26,7 @@ pub(super) fn create(context: &mut ReconcileContext<'_>, service: &Service, slot
     context.decision.steps.push(ReconcileStep::Create { task: Box::new(task), cause: cause.to_owned() });
 }
 
-fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> Task {
+pub(super) fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> Task {
     let tables = context.tables;
     let mut task = new_task(service, slot.number, slot.node.clone(), (context.new_id)());
     task.replaces = in_the_way(tables, slot).map(|other| other.id.clone());
@@ -38,7 +38,15 @@ fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &Servi
         (task.spec, task.spec_hash) = (last.spec.clone(), last.spec_hash.clone());
     }
 
-    if is_on_one_machine(tables, &service.spec) && !slot.tasks.iter().any(|other| may_be_running(tables, other)) {
+    let has_predecessor = slot.tasks.iter().any(|other| may_be_running(tables, other) && !is_lost(tables, other));
+    let is_beside_old_release = slot.live(tables, service).count() > 1;
+    if release::is_routed(service)
+        && (has_predecessor || is_beside_old_release)
+        && !release::is_named_by_others(tables, service)
+    {
+        give_interim_name(service, &mut task);
+    } else if is_on_one_machine(tables, &service.spec) && !slot.tasks.iter().any(|other| may_be_running(tables, other))
+    {
         task.name = container_name(service, slot.number);
         if let Some(last) = last.filter(|last| last.spec_hash == task.spec_hash && has_left_container(last)) {
             take_container(&mut task, last);
@@ -57,6 +65,7 @@ fn has_left_container(task: &Task) -> bool {
 /// Lets a task start its predecessor's container again, which need not have the slot's name.
 fn take_container(task: &mut Task, last: &Task) {
     task.name.clone_from(&last.name);
+    task.has_interim_name = last.has_interim_name;
     if last.adopted.is_some() {
         task.adopted.clone_from(&last.adopted);
         task.spec = last.spec.clone();

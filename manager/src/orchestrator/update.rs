@@ -1,27 +1,27 @@
 //! Fills slots that lack a task, and replaces tasks of an older definition: as many at once and in the order that the
 //! service asks for, while watching for failures.
 
-use std::time::Duration;
-
 use hoist_proto::{
     clock::{Timestamp, is_within},
-    spec::{
-        FailureAction, HealthState, Service, ServiceLifecycle, Task, TaskState, TaskStatus, UpdateConfig, UpdateState,
-        UpdateStatus,
-    },
+    spec::{Service, ServiceLifecycle, Task, TaskState, UpdateConfig, UpdateState, UpdateStatus},
 };
 
 use super::{
     ReconcileDecision, ReconcileStep,
     decide::{ReconcileContext, displaced},
-    failover, rejection,
+    failover, failure,
+    handover::{self, Probation},
+    rejection,
     slot::ServiceSlot,
     successor::{self, create},
 };
 use crate::{
     marks::MANUAL_ROLLBACK_MESSAGE,
-    placement,
-    tasks::{self, Uptime, saturating_add_time, update_config},
+    tasks::{
+        self, Uptime,
+        release::{self, has_failed},
+        saturating_add_time, update_config,
+    },
 };
 
 /// A slot's newest task, compared with the service's definition.
@@ -33,11 +33,16 @@ enum NewestSlotTask<'a> {
 
 /// Reconciles all slots of a service that is running or being created.
 pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: Vec<ServiceSlot>) {
+    if handover::wake_earlier_release(context, service, &slots) {
+        return;
+    }
+
     let tables = context.tables;
     let mut outdated = Vec::new();
     let mut busy = 0_u32;
     let mut monitored = false;
     let config = update_config(service);
+    let probation = handover::probation(context, service, &config);
     let shrinks_later = slots.iter().any(|slot| !slot.wanted) && context.replaces_later(service);
 
     for slot in &slots {
@@ -54,6 +59,8 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
             busy += 1;
             continue;
         }
+
+        handover::remove_abandoned(context, service, slot);
         match newest(context, service, slot) {
             NewestSlotTask::Nothing => {
                 if slot.leaving(tables).is_none() && !successor::remove_leftover(context, service, slot) {
@@ -63,8 +70,12 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
                 busy += 1;
             }
             NewestSlotTask::UpToDate(task) => {
-                monitored |= is_monitored(context, service, &config, task);
-                if maintain(context, service, slot, task) || rejection::is_excused(tables, service, task) {
+                monitored |= is_monitored(context, service, &config, task) || handover::awaits_name(task);
+                let is_on_probation = probation == Probation::Pending && task.status.is_serving();
+                if maintain(context, service, slot, task, probation)
+                    || rejection::is_excused(tables, service, task)
+                    || is_on_probation
+                {
                     busy += 1;
                 } else if is_settling(&config, task, context.now) {
                     busy += 1;
@@ -73,13 +84,13 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
             }
             // A pause only stops the replacement by the new release.
             NewestSlotTask::Outdated(task) if is_paused(service) || tasks::is_held_by_pause(tables, task) => {
-                busy += u32::from(maintain(context, service, slot, task))
+                busy += u32::from(maintain(context, service, slot, task, probation))
             }
             NewestSlotTask::Outdated(task) => outdated.push((slot, task.clone())),
         }
     }
-    if let Some(failure) = failure(context, service, &slots, &config) {
-        react(context, service, &config, failure);
+    if let Some(failure) = failure::find(context, service, &slots, &config) {
+        failure::react(context, service, &config, failure);
         return;
     }
     if is_paused(service) {
@@ -89,8 +100,11 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     outdated.sort_by_key(|(_, task)| !task.status.state.is_final());
     let room = if config.parallelism == 0 { u32::MAX } else { config.parallelism.saturating_sub(busy) };
     if !outdated.is_empty() && !context.replaces_later(service) {
-        for (slot, task) in outdated.iter().take(room as usize) {
-            replace(context, service, slot, task);
+        let is_too_early = handover::is_too_early(context, service);
+        let stays =
+            |task: &Task| is_too_early && task.status.state == TaskState::Running || handover::is_waking(service, task);
+        for (slot, task) in outdated.iter().filter(|(_, task)| !stays(task)).take(room as usize) {
+            handover::begin(context, service, slot, task);
         }
     }
 
@@ -118,8 +132,14 @@ pub(super) fn is_paused(service: &Service) -> bool {
 }
 
 /// Keeps a slot's newest task running; returns whether it is being moved.
-fn maintain(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) -> bool {
-    if settle_overlap(context, service, slot, task) || failover::evacuate(context, service, slot, task) {
+fn maintain(
+    context: &mut ReconcileContext<'_>,
+    service: &Service,
+    slot: &ServiceSlot,
+    task: &Task,
+    probation: Probation,
+) -> bool {
+    if handover::settle(context, service, slot, task, probation) || failover::evacuate(context, service, slot, task) {
         return true;
     }
     ended(context, service, slot, task);
@@ -161,7 +181,9 @@ fn cause_of_emptiness(slot: &ServiceSlot) -> &'static str {
 /// Handles a task that has exited: either it stays as it is, or the slot gets a new task.
 fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
     if let Some(dependency) = tasks::restarts_for(context.tables, service, task) {
-        if context.replaces_later(service) {
+        if context.replaces_later(service)
+            || release::is_routed(service) && is_other_replica_restarting(context, service, task)
+        {
             return;
         }
 
@@ -175,57 +197,20 @@ fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSl
     }
 }
 
-/// With start-first, the old task is removed once the new one serves. After a rollback, the failed successor is removed.
-///
-/// If the new task can only get a node or an address once the old task is gone, the old task is stopped first and this
-/// returns true.
-fn settle_overlap(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, current: &Task) -> bool {
+fn is_other_replica_restarting(context: &ReconcileContext<'_>, service: &Service, task: &Task) -> bool {
     let tables = context.tables;
-    for other in slot.live(tables, service).filter(|task| task.id != current.id) {
-        if (other.meta.created, &other.id) > (current.meta.created, &current.id) {
-            context.decision.set_desired_state(other, replaced(service, other), "the service was rolled back");
-        } else if current.status.is_serving() {
-            context.decision.set_desired_state(other, replaced(service, other), "its successor serves");
-        } else if current.status.state < TaskState::Assigned {
-            context.decision.awaits_placement = true;
-            let has_to_go = current.status.error.is_some() && displaced(tables, service, other).is_some();
-            if has_to_go || placement::is_blocked_by(tables, current, other) {
-                context.decision.set_desired_state(
-                    other,
-                    replaced(service, other),
-                    "its successor cannot start beside it",
-                );
-                context.decision.set_desired_state(current, TaskState::Remove, "its predecessor has to stop first");
-                return true;
-            }
+    let others = || tables.tasks_of(&service.id).filter(|other| other.id != task.id && !tasks::is_lost(tables, other));
+
+    let is_on_its_way = |other: &Task| match other.desired {
+        TaskState::Running if tasks::restarts_for(tables, service, other).is_some() => false,
+        TaskState::Running => {
+            let status = &other.status;
+            status.error.is_none() && (status.state < TaskState::Running || status.is_awaiting_healthcheck())
         }
-    }
-    false
-}
-
-fn has_failed(task: &Task) -> bool {
-    let status = &task.status;
-    matches!(status.state, TaskState::Failed | TaskState::Rejected)
-        || status.health == HealthState::Unhealthy
-        || status.is_restarting()
-}
-
-/// Returns the desired state of a task that was replaced. A compose service's container is removed, which passes its name
-/// and its anonymous volumes on; any other service's stays as part of its history. So does one that failed, for diagnosis.
-fn replaced(service: &Service, task: &Task) -> TaskState {
-    if service.spec.compose.is_some() && !has_failed(task) { TaskState::Remove } else { TaskState::Shutdown }
-}
-
-fn replace(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
-    let cause = "the definition changed";
-    if failover::starts_first(context, service, task) {
-        create(context, service, slot, cause);
-    } else {
-        context.decision.set_desired_state(task, replaced(service, task), cause);
-        if task.node.is_none() {
-            create(context, service, slot, cause);
-        }
-    }
+        _ => !other.status.state.is_final(),
+    };
+    // Slots take their turns in order, so this pass has already dealt with the one before.
+    !context.decision.steps.is_empty() || others().any(|other| is_on_its_way(other))
 }
 
 /// Whether an updated task still counts against the parallelism.
@@ -270,82 +255,6 @@ fn is_monitored(context: &mut ReconcileContext<'_>, service: &Service, config: &
         context.decision.wake_at(at);
     }
     uptime != Uptime::Reached
-}
-
-/// Returns the first failure if more updated tasks have failed than the configuration tolerates.
-fn failure(
-    context: &ReconcileContext<'_>,
-    service: &Service,
-    slots: &[ServiceSlot],
-    config: &UpdateConfig,
-) -> Option<String> {
-    let update = service.update.as_ref()?;
-    if !matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted) {
-        return None;
-    }
-    let wanted = slots.iter().filter(|slot| slot.wanted).count().max(1);
-    let failed: Vec<_> = slots
-        .iter()
-        .flat_map(|slot| &slot.tasks)
-        .filter(|task| task.spec_hash == service.spec_hash && task.meta.created >= update.started)
-        .filter(|task| has_failed_early(&task.status, config.monitor, context.now))
-        .filter(|task| !rejection::is_excused(context.tables, service, task))
-        .collect();
-    let ratio = failed.len() as f32 / wanted as f32;
-    (ratio > config.max_failure_ratio).then(|| {
-        let why = failed.first().map(|task| &task.status).and_then(|status| match (&status.error, status.exit_code) {
-            (Some(error), _) => Some(error.clone()),
-            (None, Some(code)) if status.restart_count > 0 => Some(format!("exited ({code}) and was restarted")),
-            _ => (status.restart_count > 0).then(|| "exited and was restarted".to_owned()),
-        });
-        let why = why.unwrap_or_else(|| "it failed".into());
-        format!("{} of {wanted} updated tasks failed: {why}", failed.len())
-    })
-}
-
-/// Whether a task failed before it had served for `monitor`; without that limit, whether it failed at all.
-fn has_failed_early(status: &TaskStatus, monitor: Duration, now: Timestamp) -> bool {
-    let is_early =
-        monitor.is_zero() || status.running_since.is_none_or(|since| now <= saturating_add_time(since, monitor));
-    if status.restart_count > 0 {
-        // Older agents do not report how long the task had served.
-        return monitor.is_zero() || status.served_before_restart.is_none_or(|served| served <= monitor);
-    }
-    match status.state {
-        TaskState::Failed | TaskState::Rejected => monitor.is_zero() || !tasks::has_outlasted(status, monitor),
-        TaskState::Running => status.health == HealthState::Unhealthy && is_early,
-        _ => false,
-    }
-}
-
-fn react(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateConfig, mut failure: String) {
-    // Without `update_config`, `up` reports the failure itself, and nothing is held back.
-    if service.spec.update.is_none() && !tasks::undoes_data(service) || config.failure_action == FailureAction::Continue
-    {
-        note_progress(context, service, false);
-        return;
-    }
-    let mut changed = service.clone();
-    let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
-    let mut previous = service.previous.clone();
-    if config.failure_action == FailureAction::Rollback
-        && let Some(missing) = previous.as_ref().and_then(|spec| tasks::missing_record(context.tables, &spec.task))
-    {
-        failure = format!("{failure}; it cannot be rolled back, because {missing} no longer exists");
-        previous = None;
-    }
-    match (config.failure_action, previous, rolling_back) {
-        (FailureAction::Rollback, Some(previous), false) => {
-            changed = tasks::rolled_back(service, *previous, context.now, failure.clone());
-        }
-        _ => {
-            if let Some(update) = &mut changed.update {
-                update.state = if rolling_back { UpdateState::RollbackPaused } else { UpdateState::Paused };
-                update.message.clone_from(&failure);
-            }
-        }
-    }
-    context.decision.steps.push(ReconcileStep::Service { service: Box::new(changed), cause: failure });
 }
 
 /// Completes the service's update or rollback, unless there is work left.

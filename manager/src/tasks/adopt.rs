@@ -8,9 +8,12 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
+use super::release::is_abandoned;
+
 /// Returns the newest task of each slot, without those that are being removed.
 pub(crate) fn newest_by_slot<'a>(tables: &'a Tables, service: &ServiceId) -> BTreeMap<u32, &'a Task> {
-    let rank = |task: &Task| (task.desired <= TaskState::Running, task.meta.created, task.meta.version);
+    let rank =
+        |task: &Task| (task.desired <= TaskState::Running, !is_abandoned(task), task.meta.created, task.meta.version);
 
     let mut newest: BTreeMap<u32, &Task> = BTreeMap::new();
     for task in tables.tasks_of(service).filter(|task| task.desired != TaskState::Remove) {

@@ -5,10 +5,11 @@ use std::time::Duration;
 use hoist_proto::clock::Timestamp;
 use hoist_proto::spec::{
     Availability, ExclusiveTasks, FailureAction, FileContent, FileMount, PortSpec, Service, ServiceLifecycle,
-    ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState, UpdateStatus,
+    ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 use hoist_store::Tables;
 
+use super::{is_exclusive, release};
 use crate::{claims, hash::spec_hash, networks::is_cluster};
 
 /// How long a container has to run at least before an update that nobody watches counts as successful.
@@ -23,13 +24,37 @@ pub(crate) fn is_on_one_machine(tables: &Tables, spec: &ServiceSpec) -> bool {
 pub(crate) fn update_config(service: &Service) -> UpdateConfig {
     let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
     let chosen = service.spec.rollback.as_ref().filter(|_| rolling_back).or(service.spec.update.as_ref());
+    let chosen = chosen.cloned().or_else(|| release::is_routed(service).then(|| default_for_routes(rolling_back)));
     // Containers that are only created never take over, so an update must not wait for that.
     let chosen = chosen.filter(|_| service.spec.lifecycle != ServiceLifecycle::Created);
 
-    // Without `update_config`, all tasks are replaced together, as Compose does.
-    let config =
-        chosen.cloned().unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() });
+    // Without `update_config` and routes, all tasks are replaced together, as Compose does.
+    let config = chosen.unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() });
     if undoes_data(service) { with_rollback(config) } else { config }
+}
+
+fn default_for_routes(rolling_back: bool) -> UpdateConfig {
+    UpdateConfig {
+        order: UpdateOrder::StartFirst,
+        failure_action: FailureAction::Rollback,
+        monitor: if rolling_back { Duration::ZERO } else { release::PROBATION },
+        ..UpdateConfig::default()
+    }
+}
+
+/// Whether the orchestrator decides what follows from a failed update. Otherwise that is left to the command.
+pub(crate) fn has_own_update(service: &Service) -> bool {
+    let is_served = release::is_routed(service) && service.spec.lifecycle == ServiceLifecycle::Running;
+    service.spec.update.is_some() || is_served || undoes_data(service)
+}
+
+/// Whether a task's successor may run while the task does.
+pub(crate) fn can_overlap(tables: &Tables, service: &Service, task: &Task) -> bool {
+    update_config(service).order == UpdateOrder::StartFirst
+        && !is_exclusive(tables, task)
+        && why_stops_first(tables, service, task).is_none()
+        // A replica in the queue has one allocation.
+        && task.spec.queue.is_none()
 }
 
 pub(crate) fn with_rollback(config: UpdateConfig) -> UpdateConfig {
@@ -44,11 +69,18 @@ pub(crate) fn why_stops_first(tables: &Tables, service: &Service, task: &Task) -
             ExclusiveTasks::EXCLUSIVE_LABEL
         ));
     }
+    if let Some(why) = release::why_runs_alone(tables, service, task) {
+        return Some(why.to_owned());
+    }
     if is_cluster(tables) {
         return None;
     }
 
-    let fixed = |port: &PortSpec| port.host_port.filter(|(first, last)| first == last && *first != 0);
+    // Of a range for a single port of the container, the successor takes another.
+    let fixed = |port: &PortSpec| {
+        let is_range = port.container_port.0 != port.container_port.1;
+        port.host_port.filter(|(first, last)| (first == last || is_range) && *first != 0)
+    };
     let is_kept = |port: &&PortSpec| service.spec.task.container.ports.iter().any(|new| fixed(new) == fixed(port));
     let (port, _) = task.spec.container.ports.iter().filter(is_kept).find_map(fixed)?;
     Some(format!("only one container can publish port {port}"))

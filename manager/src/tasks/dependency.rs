@@ -7,7 +7,7 @@ use hoist_proto::spec::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{RestartVerdict, is_held_by_pause, is_unreachable, short_name, verdict};
+use super::{RestartVerdict, is_held_by_pause, is_unreachable, release, short_name, verdict};
 
 /// A container that has exited this many times is considered to have failed to start.
 pub(crate) const MAX_STARTUP_EXITS: u32 = 3;
@@ -246,7 +246,8 @@ pub(crate) fn restarts_for<'a>(tables: &'a Tables, service: &Service, task: &Tas
     let may_restart = service.spec.lifecycle == ServiceLifecycle::Running
         && task.desired == TaskState::Running
         && task.status.state != TaskState::Shutdown
-        && !has_stopped_dependency(tables, service);
+        && !has_stopped_dependency(tables, service)
+        && (!release::outlasts_dependencies(service) || may_start(tables, service));
     may_restart.then_some(dependency)
 }
 

@@ -11,6 +11,8 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
+use super::release::is_abandoned;
+
 /// A container that was created for a slot.
 #[derive(Debug, Clone, Copy)]
 pub struct SlotContainer<'a> {
@@ -49,7 +51,8 @@ impl SlotHolders {
             if tasks.iter().any(is_wanted) {
                 tasks.retain(is_wanted);
             } else {
-                let last = tasks.drain(..).max_by_key(|task| (task.meta.created, task.meta.version));
+                let last =
+                    tasks.drain(..).max_by_key(|task| (!is_abandoned(task), task.meta.created, task.meta.version));
                 tasks.extend(last);
             }
         }

@@ -13,6 +13,7 @@ mod lost;
 pub(crate) mod missing_image;
 mod new;
 mod order;
+pub(crate) mod release;
 mod restart;
 mod uptime;
 
@@ -26,8 +27,8 @@ use crate::marks::{MOVED_SPEC_HASH, QUEUED_MESSAGE};
 
 pub(crate) use adopt::{adopt, keep_container, newest_by_slot, skip_restart, vacant_slots};
 pub(crate) use definition::{
-    is_changing_image, is_held_by_pause, is_on_one_machine, missing_record, rolled_back, undoes_data, update_config,
-    why_stops_first, with_rollback,
+    can_overlap, has_own_update, is_changing_image, is_held_by_pause, is_on_one_machine, missing_record, rolled_back,
+    undoes_data, update_config, why_stops_first, with_rollback,
 };
 pub(crate) use dependency::{
     DependencyState, MAX_STARTUP_EXITS, awaits_first_runs, can_await_dependencies, dependency_state, depends_on,
@@ -39,7 +40,7 @@ pub(crate) use lost::{
     PredecessorState, dismiss_predecessor, displayed, is_exclusive, is_lost, is_unreachable, may_be_running,
     node_with_unknown_twin, orphan_tasks, predecessor, unreachable_hint,
 };
-pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
+pub(crate) use new::{container_name, give_interim_name, is_new, new_task, skip_allocator};
 pub(crate) use order::{is_ending, starts_after_others, stops_after};
 pub(crate) use restart::{RestartVerdict, is_restart, rejection_pause, restarts, saturating_add_time, verdict};
 pub(crate) use uptime::{Uptime, has_outlasted, uptime};

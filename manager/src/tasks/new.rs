@@ -6,6 +6,7 @@ use hoist_proto::{
 };
 use hoist_store::Tx;
 
+use super::release::is_routed;
 use crate::networks::is_cluster;
 
 /// Returns the name of the container in a slot.
@@ -36,9 +37,21 @@ fn task_name(service: &Service, slot: u32, node: Option<&NodeId>, id: &TaskId) -
         return format!("{}.{place}.{id}", service.spec.name);
     }
     let name = container_name(service, slot);
-    let overlapping = super::update_config(service).order == UpdateOrder::StartFirst;
+    let overlapping = super::update_config(service).order == UpdateOrder::StartFirst && !is_routed(service);
     // The old and the new container overlap for a while, and only one of them can have the name.
-    if overlapping { format!("{name}-{}", &id.as_str()[..8]) } else { name }
+    if overlapping { unique_name(&name, id) } else { name }
+}
+
+fn unique_name(name: &str, id: &TaskId) -> String {
+    format!("{name}-{}", &id.as_str()[..8])
+}
+
+/// Lets a new task's container exist beside its predecessor's, if they would have the same name.
+pub(crate) fn give_interim_name(service: &Service, task: &mut Task) {
+    if task.name == container_name(service, task.slot) {
+        task.name = unique_name(&task.name, &task.id);
+        task.has_interim_name = true;
+    }
 }
 
 /// Returns a new task for the slot, not started yet.
@@ -78,6 +91,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         rejected_on: Vec::new(),
         is_on_trial: false,
         is_recovered: false,
+        has_interim_name: false,
         adopted: None,
     }
 }

@@ -10,7 +10,7 @@ use hoist_store::{RecordIndex, Tables};
 
 use super::{
     DependencyState, dependency_state, depends_on, is_held_by_pause, is_lost, is_on_one_machine, is_surplus,
-    may_be_running, restarts_for, update_config, waited_for, why_stops_first,
+    may_be_running, release, restarts_for, update_config, waited_for, why_stops_first,
 };
 
 /// Whether a service has a running container that is about to end, without anything having to start first.
@@ -29,7 +29,7 @@ fn ends_now(tables: &Tables, service: &Service, task: &Task) -> bool {
     if task.desired > TaskState::Running || is_surplus(service, task) {
         return true;
     }
-    if service.spec.mode.is_job() {
+    if service.spec.mode.is_job() || release::outlasts_dependencies(service) {
         return false;
     }
 
@@ -73,8 +73,11 @@ pub(crate) fn stops_after<'a>(tables: &'a Tables, service: &Service) -> Option<&
 pub(crate) fn starts_after_others<'a>(tables: &'a Tables, service: &'a Service) -> Option<&'a Service> {
     let origin = service.spec.compose.as_ref().filter(|_| is_on_one_machine(tables, &service.spec))?;
 
-    // A `stop` of other services is no part of this start.
-    let is_replaced = |other: &&Service| other.spec.lifecycle != ServiceLifecycle::Stopped && is_ending(tables, other);
+    // A `stop` of other services is no part of this start, and neither are the last requests of a routed one.
+    let is_replaced = |other: &&Service| {
+        let is_draining = other.spec.lifecycle == ServiceLifecycle::Running && release::is_routed(other);
+        other.spec.lifecycle != ServiceLifecycle::Stopped && !is_draining && is_ending(tables, other)
+    };
     let project = tables.services().by(RecordIndex::Project, &origin.project).map(AsRef::as_ref);
     let ending = project
         .filter(|other: &&Service| other.id != service.id || is_replaced_at_once(tables, other))

@@ -106,6 +106,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         rejected_on,
         is_on_trial,
         is_recovered,
+        has_interim_name,
         adopted,
     } = task;
     Arc::ptr_eq(spec, &before.spec)
@@ -128,6 +129,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *rejected_on == before.rejected_on
         && *is_on_trial == before.is_on_trial
         && *is_recovered == before.is_recovered
+        && *has_interim_name == before.has_interim_name
         && *adopted == before.adopted
 }
 

@@ -27,6 +27,9 @@ pub struct Task {
     /// The name of the task's container.
     #[serde(default)]
     pub name: String,
+    /// Whether [`Self::name`] only lasts until the predecessor has given up the slot's name. Written by managers only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_interim_name: bool,
     /// The task's definition, shared by all tasks that have the same one.
     #[serde(default, skip_serializing_if = "is_left_out")]
     pub spec: Arc<TaskSpec>,
@@ -377,6 +380,9 @@ pub struct TaskStatus {
     /// Whether the container's ports are still closed because of [`Task::is_on_trial`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub withholds_ports: bool,
+    /// Whether the container still has the name of [`Task::has_interim_name`]. Older nodes neither report nor change it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_interim_name: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointOutcome>,
     /// The task was rejected because its node could not provide its devices, not because of an error in the task.

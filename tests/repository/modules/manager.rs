@@ -30,7 +30,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
-        ("orchestrator", &["claims", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
+        ("orchestrator", &["claims", "hash", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
         ("queue", &["device_use", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
         ("scheduler", &["claims", "placement", "retry", "sweep", "tasks"]),
         // Several managers.

@@ -17,7 +17,7 @@ use super::{args::ProjectArgs, output};
 pub const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of output lines shown for a failed container.
-const FAILURE_TAIL_LINES: usize = 5;
+const FAILURE_TAIL_LINES: usize = 10;
 
 /// The result of a successful change to a project.
 #[derive(Debug, Default)]
@@ -109,12 +109,14 @@ async fn watch(
                 kept.note(&steps);
             }
             Some(mut event) => {
-                if let ProjectEvent::Task { name, label, state, container_id, exit_code, .. } = &mut event {
+                if let ProjectEvent::Task { name, label, state, container_id, exit_code, desired, .. } = &mut event {
                     if matches!(label.as_str(), "Creating" | "Created") && (kept.all || kept.names.contains(name)) {
                         "Starting".clone_into(label);
                     }
                     if let Some(id) = container_id {
-                        if label == "Error" || exit_code.is_some_and(|code| code != 0) {
+                        // The exit code of a container that was replaced is that of its signal.
+                        if label == "Error" || exit_code.is_some_and(|code| code != 0) && *desired != TaskState::Remove
+                        {
                             *suspect = Some(FailedContainer { name: name.clone(), container_id: id.clone() });
                         }
                         if *state >= TaskState::Running && label != "Running" {

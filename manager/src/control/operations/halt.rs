@@ -1,7 +1,7 @@
 //! Withdraws what a command has not done when it fails or is interrupted, so that nothing happens after its end.
 //!
 //! This is for projects on one machine. A cluster goes on towards the state that it was given, and so does an update with
-//! an `update_config`, which has its own way to end.
+//! an `update_config` or a route, which has its own way to end.
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +26,7 @@ use crate::{
         watch::{OperationFailure, OperationProgress, ProgressWatcher},
     },
     networks::is_cluster,
-    tasks,
+    tasks::{self, has_own_update, release},
 };
 
 /// How long a failed command waits for healthy dependencies, and for the containers that are being replaced or started.
@@ -150,13 +150,7 @@ fn lacks_tasks(service: &Service, wanted: &[Arc<Task>]) -> bool {
 }
 
 fn can_be_undone(service: &Service) -> bool {
-    let state = service.update.as_ref().map(|update| update.state);
-    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
-        || tasks::update_config(service).failure_action == FailureAction::Rollback
-}
-
-fn has_own_update(service: &Service) -> bool {
-    service.spec.update.is_some() || tasks::undoes_data(service)
+    release::is_rolled_back(service) || tasks::update_config(service).failure_action == FailureAction::Rollback
 }
 
 /// Whether a container of the service is being stopped, created or started, and waits for no dependency.
@@ -191,6 +185,7 @@ fn supervised(tables: &Tables, services: &[ServiceId], began: Timestamp) -> BTre
     let goes_on = |service: &&Arc<Service>| {
         let is_rejected = wanted_tasks(tables, service).iter().any(|task| task.status.state == TaskState::Rejected);
         service.update.as_ref().is_some_and(|update| match update.state {
+            UpdateState::Updating if release::outlasts_dependencies(service) && can_be_undone(service) => true,
             UpdateState::Updating => has_own_update(service) && !is_rejected && tasks::may_start(tables, service),
             UpdateState::RollbackStarted => true,
             UpdateState::RollbackCompleted => update.started >= began,

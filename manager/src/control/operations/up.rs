@@ -16,14 +16,9 @@ use super::{lifecycle::chosen, prepare::PreparedUpRequest};
 use crate::control::{
     ControlApi, ControlError, EventStream, adoption, data_notices, devices,
     plan::{PreparedPlan, plan},
-    watch::{
-        OperationFailure, OperationProgress, ProgressWatcher, all_accepted, all_gone, all_published, all_up, ready,
-    },
+    watch::{OperationFailure, ProgressWatcher, all_gone, all_published, all_up, ready},
 };
 use crate::{jobs::replicas, networks::is_cluster, placement::checkpoints, revisions, tasks};
-
-/// How long `up` waits to learn whether a release that has started is rolled back.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
@@ -202,7 +197,7 @@ impl ControlApi {
             self.watch_up(&mut watcher, &services, options.wait, options.wait_timeout).await
         {
             // A dependent may notice a bad release before that is rolled back.
-            let verdict = self.await_verdicts(&mut watcher, &services).await;
+            let verdict = watcher.await_verdicts(&services).await;
             return Err(OperationFailure(match verdict {
                 Err(OperationFailure(rollback)) if rollback != cause => format!("{cause}\n{rollback}"),
                 _ => cause,
@@ -210,7 +205,7 @@ impl ControlApi {
         }
 
         watcher.watch_until(|tables, _| all_gone(tables, &removed)).await?;
-        self.await_verdicts(&mut watcher, &services).await?;
+        watcher.await_verdicts(&services).await?;
         self.report_ready(&services, events).await;
         Ok(())
     }
@@ -233,26 +228,6 @@ impl ControlApi {
             self.halt_start(watcher, services, deadline).await?;
         }
         outcome
-    }
-
-    /// Waits a little for the updates that may yet be rolled back, and names those that take longer.
-    async fn await_verdicts(
-        &self,
-        watcher: &mut ProgressWatcher,
-        services: &[ServiceId],
-    ) -> Result<(), OperationFailure> {
-        let since = watcher.began;
-        let verdicts = watcher.watch_until(|tables, _| all_accepted(tables, services, since));
-        if let Ok(outcome) = tokio::time::timeout(VERDICT_TIMEOUT, verdicts).await {
-            return outcome;
-        }
-
-        if let OperationProgress::Pending(message) =
-            self.inner.store.view(|tables| all_accepted(tables, services, since))
-        {
-            let _ = watcher.events.send(ProjectEvent::Warning { message }).await;
-        }
-        Ok(())
     }
 
     async fn wait_until_up(

@@ -24,7 +24,7 @@ use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
     placement, protocol_version, routes,
-    tasks::{is_on_one_machine, newest_by_slot},
+    tasks::{is_on_one_machine, newest_by_slot, release::is_unproven},
 };
 
 const DEFAULT_ROUTE_PORT: u16 = 80;
@@ -326,7 +326,7 @@ fn is_worth_returning_to(planner: &ProjectPlanner<'_>, release: &Service) -> boo
 
     match release.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Paused) => false,
-        Some(UpdateState::Updating) => tasks.any(|task| has_worked(task)),
+        Some(UpdateState::Updating) => tasks.any(|task| has_worked(task)) && !is_unproven(planner.tables, release),
         _ => true,
     }
 }

@@ -6,15 +6,17 @@ use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
     spec::{
-        DependencyCondition, FailureAction, HealthState, NodeState, Service, ServiceDependency, ServiceLifecycle,
-        ServiceMode, Task, TaskState, UpdateState,
+        DependencyCondition, HealthState, NodeState, Service, ServiceDependency, ServiceLifecycle, ServiceMode, Task,
+        TaskState, UpdateState,
     },
 };
 use hoist_store::Tables;
 
+use super::verdict::{may_be_rolled_back, rolled_back};
 use crate::placement::{is_blocked_by, is_bound_to_nodes};
 use crate::tasks::{
     self, DependencyState, MAX_STARTUP_EXITS, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable,
+    release::{self, has_failed},
     unreachable_hint, verdict,
 };
 
@@ -64,9 +66,17 @@ fn service_up(
     {
         return OperationProgress::Failed(format!("the update of service {name:?} is paused: {}", update.message));
     }
-    if let Some(message) = rolled_back(service, since) {
+    if let Some(message) = rolled_back(tables, service, since) {
         return OperationProgress::Failed(message);
     }
+    if let Some(why) = release::failed_dependency(tables, service) {
+        return if may_be_rolled_back(service) {
+            OperationProgress::Pending(why)
+        } else {
+            OperationProgress::Failed(why)
+        };
+    }
+
     let is_current = |task: &Task| {
         (task.spec_hash == service.spec_hash || tasks::is_held_by_pause(tables, task))
             && !tasks::is_surplus(service, task)
@@ -143,7 +153,7 @@ fn service_up(
 fn has_recovered(tables: &Tables, service: &Service) -> bool {
     let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
     tasks::is_on_one_machine(tables, &service.spec)
-        && wanted.all(|task| task.spec_hash == service.spec_hash && !is_failing(task))
+        && wanted.all(|task| task.spec_hash == service.spec_hash && !has_failed(task))
 }
 
 /// Returns a new task of an optional dependency whose first health checks have no result yet.
@@ -168,60 +178,10 @@ fn runs_to_completion_since(tables: &Tables, dependency: &ServiceDependency, sin
         && running.is_some_and(|service| tables.tasks_of(&service.id).any(|task| task.meta.created >= since))
 }
 
-/// Returns why an update that began after `since` was rolled back, if that happened.
-fn rolled_back(service: &Service, since: Timestamp) -> Option<String> {
-    let update = service.update.as_ref().filter(|update| update.started >= since)?;
-    let undone = matches!(update.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted);
-    let why = update.message.strip_prefix("rollback completed: ").unwrap_or(&update.message);
-    undone.then(|| {
-        format!(
-            "service {:?} was rolled back to image {}: {why}; see \"hoist service ps --no-trunc {}\"",
-            tasks::short_name(service),
-            service.spec.task.container.image,
-            service.spec.name
-        )
-    })
-}
-
-/// Checks whether the updates on one machine that a failure would roll back have ended.
-pub(crate) fn all_accepted(tables: &Tables, services: &[ServiceId], since: Timestamp) -> OperationProgress {
-    let mut progress = OperationProgress::Done;
-    for service in services.iter().filter_map(|id| tables.services().get(id)) {
-        if let Some(message) = rolled_back(service, since) {
-            return OperationProgress::Failed(message);
-        }
-
-        let spec = &service.spec;
-        if may_be_rolled_back(service)
-            && spec.lifecycle == ServiceLifecycle::Running
-            && tasks::is_on_one_machine(tables, spec)
-        {
-            progress = OperationProgress::Pending(format!(
-                "the update of service {:?} is still monitored, and is rolled back if it fails; see \"hoist compose ps\"",
-                tasks::short_name(service)
-            ));
-        }
-    }
-    progress
-}
-
 /// Returns whether a task's failure counts towards the update in progress: the orchestrator decides whether to roll
 /// back, and that is reported then.
 fn is_rolled_back(service: &Service, task: &Task) -> bool {
-    is_failing(task) && may_be_rolled_back(service)
-}
-
-fn is_failing(task: &Task) -> bool {
-    let status = &task.status;
-    matches!(status.state, TaskState::Failed | TaskState::Rejected)
-        || status.health == HealthState::Unhealthy
-        || status.is_restarting()
-}
-
-fn may_be_rolled_back(service: &Service) -> bool {
-    service.previous.is_some()
-        && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
-        && tasks::update_config(service).failure_action == FailureAction::Rollback
+    has_failed(task) && may_be_rolled_back(service)
 }
 
 /// Returns the names of the services whose health another one of these services waits for.
@@ -254,6 +214,12 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
             OperationProgress::Pending(format!("container {name} is being restarted"))
         }
         TaskState::Running if awaits_ports(task) => publishing(task),
+        TaskState::Running if status.has_interim_name && status.is_serving() => {
+            OperationProgress::Pending(format!("container {name} is taking over"))
+        }
+        TaskState::Running if status.is_awaiting_healthcheck() && is_routed_release(service) => {
+            OperationProgress::Pending(format!("container {name} is not ready yet"))
+        }
         TaskState::Running => match status.health {
             HealthState::Unhealthy if must_be_healthy => {
                 OperationProgress::Failed(format!("container {name}: {}", cause()))
@@ -304,6 +270,11 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
             OperationProgress::Pending(format!("container {name} is {state}"))
         }
     }
+}
+
+/// Whether a request has to wait until the service's new containers serve, to know its outcome.
+pub(super) fn is_routed_release(service: &Service) -> bool {
+    release::is_routed(service) && release::is_updating(service)
 }
 
 fn waits(tables: &Tables, service: &Service, name: &str) -> OperationProgress {

@@ -1,0 +1,163 @@
+//! What has become of a request's release: it was accepted, rolled back, or replaced by another request's.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use hoist_proto::{
+    clock::Timestamp,
+    id::ServiceId,
+    spec::{FailureAction, ProjectEvent, Service, ServiceLifecycle, Task, UpdateState},
+};
+use hoist_store::Tables;
+
+use super::{OperationFailure, OperationProgress, ProgressWatcher, labelled_event, outcome::is_routed_release};
+use crate::{
+    networks::is_cluster,
+    tasks::{self, release},
+};
+
+/// How long `up` waits to learn whether a release that has started is rolled back.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a failed `up` waits until the earlier release serves again.
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The digests of the definitions that a request is rolling out.
+#[derive(Default)]
+pub(super) struct OwnReleases(BTreeMap<ServiceId, String>);
+
+impl OwnReleases {
+    pub(super) fn of<'a>(tables: &Tables, services: impl Iterator<Item = &'a ServiceId>) -> Self {
+        let released = services.filter_map(|id| tables.services().get(id)).filter(|service| {
+            let is_new = tables.tasks_of(&service.id).next().is_none();
+            service.spec.lifecycle == ServiceLifecycle::Running && (is_new || release::is_updating(service))
+        });
+        Self(released.map(|service| (service.id.clone(), service.spec_hash.clone())).collect())
+    }
+
+    /// Fails if another request has changed one of these services.
+    pub(super) fn check(&self, tables: &Tables) -> Result<(), OperationFailure> {
+        for (id, hash) in &self.0 {
+            let Some(service) = tables.services().get(id).filter(|service| service.spec_hash != *hash) else {
+                continue;
+            };
+            let is_paused = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackPaused);
+
+            if !release::is_rolled_back(service) && !is_paused {
+                return Err(OperationFailure(format!(
+                    "this release of service {:?} was replaced by another before it had finished; see \"hoist compose history\"",
+                    tasks::short_name(service)
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns why an update that began after `since` was rolled back, if that happened.
+pub(super) fn rolled_back(tables: &Tables, service: &Service, since: Timestamp) -> Option<String> {
+    let update =
+        service.update.as_ref().filter(|update| update.started >= since && release::is_rolled_back(service))?;
+    let why = update.message.strip_prefix("rollback completed: ").unwrap_or(&update.message);
+    let command = match is_cluster(tables) {
+        true => format!("hoist service ps --no-trunc {}", service.spec.name),
+        false => "hoist compose history".to_owned(),
+    };
+
+    Some(format!(
+        "service {:?} was rolled back to image {}: {why}; see \"{command}\"",
+        tasks::short_name(service),
+        service.spec.task.container.image,
+    ))
+}
+
+pub(super) fn may_be_rolled_back(service: &Service) -> bool {
+    service.previous.is_some()
+        && release::is_updating(service)
+        && tasks::update_config(service).failure_action == FailureAction::Rollback
+}
+
+/// Checks whether the updates that a failure would roll back have ended.
+fn all_accepted(tables: &Tables, services: &[ServiceId], since: Timestamp) -> OperationProgress {
+    let mut progress = OperationProgress::Done;
+    for service in services.iter().filter_map(|id| tables.services().get(id)) {
+        if let Some(message) = rolled_back(tables, service, since).or_else(|| paused(service, since)) {
+            return OperationProgress::Failed(message);
+        }
+
+        let is_watched = may_be_rolled_back(service) && !service.spec.task.is_stack() || is_routed_release(service);
+        if is_watched && service.spec.lifecycle == ServiceLifecycle::Running {
+            let consequence = if may_be_rolled_back(service) { ", and is rolled back if it fails" } else { "" };
+            progress = OperationProgress::Pending(format!(
+                "the update of service {:?} is still monitored{consequence}; see \"hoist compose ps\"",
+                tasks::short_name(service)
+            ));
+        }
+    }
+    progress
+}
+
+/// Returns why the update of a routed service was paused after `since`, if that happened.
+fn paused(service: &Service, since: Timestamp) -> Option<String> {
+    let update = service.update.as_ref().filter(|_| release::is_routed(service) && service.meta.updated >= since)?;
+    matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused)
+        .then(|| format!("the update of service {:?} is paused: {}", tasks::short_name(service), update.message))
+}
+
+fn all_restored(tables: &Tables, services: &[ServiceId]) -> OperationProgress {
+    let returning = services.iter().filter_map(|id| tables.services().get(id)).find(|service| {
+        release::is_routed(service)
+            && service.spec.lifecycle == ServiceLifecycle::Running
+            && service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted)
+    });
+
+    returning.map_or(OperationProgress::Done, |service| {
+        OperationProgress::Pending(format!("service {:?} is still being rolled back", tasks::short_name(service)))
+    })
+}
+
+/// Returns the task whose failure has caused a rollback: one of the service's own, or else of a dependency.
+fn cause_of_rollback(tables: &Tables, services: &[ServiceId], since: Timestamp) -> Option<Task> {
+    let mut all = services.iter().filter_map(|id| tables.services().get(id));
+    let service = all.find(|service| rolled_back(tables, service, since).is_some())?;
+
+    let new = services.iter().flat_map(|id| tables.tasks_of(id)).filter(|task| task.meta.created >= since);
+    let failed = new.filter(|task| release::has_failed(task) || task.status.restart_count > 0);
+    let with_output = failed.filter(|task| task.status.container_id.is_some());
+    with_output.min_by_key(|task| (task.service != service.id, task.meta.created)).map(|task| (**task).clone())
+}
+
+impl ProgressWatcher {
+    /// Waits a little for the updates that may yet be rolled back, and names those that take longer.
+    pub(crate) async fn await_verdicts(&mut self, services: &[ServiceId]) -> Result<(), OperationFailure> {
+        let since = self.began;
+        let Err(failure) = self.watch_for(VERDICT_TIMEOUT, |tables| all_accepted(tables, services, since)).await else {
+            return Ok(());
+        };
+
+        let cause = self.store.view(|tables| cause_of_rollback(tables, services, since));
+        let restored = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services)).await;
+
+        // Clients show the output of the last container with an error.
+        if let Some(task) = cause.filter(|_| restored.is_ok()) {
+            self.send(labelled_event(&task, "Error", task.status.error.clone())).await;
+        }
+        Err(failure)
+    }
+
+    /// Watches for a limited time, after which what is still pending becomes a warning.
+    async fn watch_for(
+        &mut self,
+        limit: Duration,
+        progress: impl Fn(&Tables) -> OperationProgress,
+    ) -> Result<(), OperationFailure> {
+        if let Ok(outcome) = tokio::time::timeout(limit, self.watch_until(|tables, _| progress(tables))).await {
+            return outcome;
+        }
+
+        match self.store.view(progress) {
+            OperationProgress::Pending(message) => self.send(ProjectEvent::Warning { message }).await,
+            OperationProgress::Failed(why) => return Err(OperationFailure(why)),
+            OperationProgress::Done => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! What serves stays until its successor has served: the questions about a release that the orchestrator and the commands
+//! must answer alike.
+
+use std::{collections::HashSet, time::Duration};
+
+use hoist_proto::spec::{
+    ClaimScope, DependencyCondition, ExclusiveTasks, FailureAction, HealthState, NetworkMode, Service,
+    ServiceDependency, ServiceLifecycle, Task, TaskState, UpdateState,
+};
+use hoist_store::Tables;
+
+use super::{
+    DependencyState, container_name, dependency_state, is_on_one_machine, may_start, update_config, waited_for,
+};
+use crate::claims;
+
+/// How long the first task of a routed release serves before any other goes.
+pub(crate) const PROBATION: Duration = Duration::from_secs(5);
+
+pub(crate) fn is_routed(service: &Service) -> bool {
+    service.spec.task.route_port.is_some()
+}
+
+pub(crate) fn is_updating(service: &Service) -> bool {
+    service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+}
+
+pub(crate) fn is_rolled_back(service: &Service) -> bool {
+    let state = service.update.as_ref().map(|update| update.state);
+    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
+}
+
+/// Whether a routed release has not taken over yet, so that the next one must not be rolled back to it.
+pub(crate) fn is_unproven(tables: &Tables, service: &Service) -> bool {
+    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+    is_routed(service)
+        && is_updating(service)
+        && wanted.any(|task| task.spec_hash != service.spec_hash || !task.status.is_serving())
+}
+
+/// Whether a task fails to do its work. One with a route does so too if it exits with 0, or its hook has failed.
+pub(crate) fn has_failed(task: &Task) -> bool {
+    let status = &task.status;
+    matches!(status.state, TaskState::Failed | TaskState::Rejected)
+        || status.health == HealthState::Unhealthy
+        || status.is_restarting()
+        || task.spec.route_port.is_some() && (status.state == TaskState::Complete || status.hook_error.is_some())
+}
+
+/// Whether a task was stopped before it had taken over its slot. Its container only stays to be looked at.
+pub(crate) fn is_abandoned(task: &Task) -> bool {
+    task.status.has_interim_name && task.has_interim_name && task.desired > TaskState::Running
+}
+
+/// Whether other services join or link to this one's first container, which must then always have the slot's name.
+pub(crate) fn is_named_by_others(tables: &Tables, service: &Service) -> bool {
+    let link = format!("{}:", container_name(service, 1));
+    tables.dependents_of(&service.spec.name).any(|other| {
+        let container = &other.spec.task.container;
+        let mut links = container.networks.iter().flat_map(|network| &network.links).chain(&container.links);
+        other.spec.task.bound_to.contains(&service.spec_hash) || links.any(|text| text.starts_with(&link))
+    })
+}
+
+/// Whether a task writes to something that its service may leave behind, as a stack may its bind mounts.
+pub(crate) fn has_unclaimed_data(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let scope = ClaimScope::of_service(&service.spec);
+    claims::of_task(tables, task).is_some_and(|record| record.claim.data.iter().any(|data| !scope.covers(data)))
+}
+
+/// Returns what keeps a routed task from running beside its successor, apart from its claims and its published ports.
+pub(super) fn why_runs_alone(tables: &Tables, service: &Service, task: &Task) -> Option<&'static str> {
+    if !is_routed(service) {
+        return None;
+    }
+
+    let container = &task.spec.container;
+    if is_named_by_others(tables, service) {
+        return Some("other services refer to its container");
+    }
+    if container
+        .networks
+        .iter()
+        .any(|network| network.ipv4.is_some() || network.ipv6.is_some() || network.mac.is_some())
+    {
+        return Some("only one container can have its address");
+    }
+
+    // The rest can work, which only users know. A followed image brings an `update_config` that is not theirs.
+    let is_requested = service.spec.update.is_some() && service.spec.follow.is_none();
+    if is_requested || ExclusiveTasks::of_labels(&service.spec.labels) == Ok(Some(ExclusiveTasks(false))) {
+        None
+    } else if container.network_mode == NetworkMode::Host {
+        Some("only one container can listen on the machine's port")
+    } else if !container.resources.devices.is_empty() || !container.resources.all_requests().is_empty() {
+        Some("two containers would use its devices")
+    } else {
+        has_unclaimed_data(tables, service, task).then_some("two containers would write to its files")
+    }
+}
+
+fn is_migration(dependency: &ServiceDependency) -> bool {
+    dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+}
+
+/// Whether a service's old containers stay until the dependencies of the new ones are ready. With Compose, they go first.
+pub(crate) fn outlasts_dependencies(service: &Service) -> bool {
+    let guards_migration =
+        || waited_for(service).any(is_migration) && update_config(service).failure_action == FailureAction::Rollback;
+    service.spec.lifecycle == ServiceLifecycle::Running && (is_routed(service) || guards_migration())
+}
+
+/// Whether nothing of a service may be stopped for its update yet.
+pub(crate) fn awaits_dependencies(tables: &Tables, service: &Service) -> bool {
+    outlasts_dependencies(service) && !may_start(tables, service) && !may_resume(tables, service)
+}
+
+/// Returns the dependencies that are not ready, and those for which they wait in turn.
+pub(crate) fn unmet_dependencies<'a>(
+    tables: &'a Tables,
+    service: &'a Service,
+) -> Vec<(&'a ServiceDependency, DependencyState)> {
+    let has_started = |other: &Service| {
+        tables.tasks_of(&other.id).any(|task| task.spec_hash == other.spec_hash && task.desired == TaskState::Running)
+    };
+
+    let mut unmet = Vec::new();
+    let mut pending = vec![service];
+    let mut seen = HashSet::from([&service.id]);
+    while let Some(next) = pending.pop() {
+        for dependency in waited_for(next) {
+            let state = dependency_state(tables, dependency);
+            if state == DependencyState::Met {
+                continue;
+            }
+
+            let other = tables.services().named(&dependency.service).map(|other| &**other);
+            pending.extend(other.filter(|other| !has_started(other) && seen.insert(&other.id)));
+            unmet.push((dependency, state));
+        }
+    }
+    unmet
+}
+
+/// Returns why an update that keeps its old containers will never get to replace them.
+pub(crate) fn failed_dependency(tables: &Tables, service: &Service) -> Option<String> {
+    let is_due = |task: &Task| {
+        task.desired < TaskState::Running || task.desired == TaskState::Running && task.spec_hash != service.spec_hash
+    };
+    if !is_updating(service)
+        || !outlasts_dependencies(service)
+        || !tables.tasks_of(&service.id).any(|task| is_due(task))
+    {
+        return None;
+    }
+
+    unmet_dependencies(tables, service).into_iter().find_map(|(_, state)| match state {
+        DependencyState::Failed(why) => Some(format!("dependency failed to start: {why}")),
+        DependencyState::Met | DependencyState::Waiting(_) => None,
+    })
+}
+
+/// Whether a release that has served starts tasks although a later one's dependency has failed: it must still be able
+/// to wake up, to grow, and to leave a node that is lost.
+pub(crate) fn may_resume(tables: &Tables, service: &Service) -> bool {
+    if is_updating(service) || !outlasts_dependencies(service) {
+        return false;
+    }
+
+    // On one machine, a service that a user has stopped waits for its migration as with Compose.
+    let starts_by_itself = service.spec.sleep_after.is_some() || !is_on_one_machine(tables, &service.spec);
+    let mut own = tables.tasks_of(&service.id).filter(|task| task.spec_hash == service.spec_hash);
+    let has_served =
+        own.any(|task| task.status.is_serving() || starts_by_itself && task.status.running_since.is_some());
+
+    unmet_dependencies(tables, service).into_iter().any(|(dependency, state)| {
+        matches!(state, DependencyState::Failed(_))
+            && (is_rolled_back(service) || has_served && is_migration(dependency))
+    })
+}
