@@ -1,4 +1,5 @@
-//! The problems of routes: certificates that cannot be obtained or are about to expire, and proxies that do not run.
+//! The problems of routes: certificates that cannot be obtained or are about to expire, proxies that do not run, and
+//! requests that keep failing.
 
 use hoist_proto::{
     clock::Timestamp,
@@ -10,12 +11,15 @@ use super::Findings;
 
 /// Longer than the pause before an order or a start is first repeated.
 const DELAY: SignedDuration = SignedDuration::from_secs(15);
+/// A proxy reports a failed request for a minute, and a single one is no problem.
+const FAILING_REQUESTS_DELAY: SignedDuration = SignedDuration::from_secs(70);
 const PROXY_KEY: &str = "proxy";
 
 pub(super) fn find(routes: &[RouteSummary], now: Timestamp, findings: &mut Findings) {
     let mut add = |key: String, topic, subject: String, state: &str, detail: &String| {
         let notice = Notice { topic, subject, state: state.to_owned(), detail: detail.clone(), since: now };
-        findings.problems.insert(key, (notice, DELAY));
+        let delay = if topic == Topic::Failed { FAILING_REQUESTS_DELAY } else { DELAY };
+        findings.problems.insert(key, (notice, delay));
     };
     for route in routes {
         if let Some(error) = &route.certificate_error {
@@ -28,6 +32,10 @@ pub(super) fn find(routes: &[RouteSummary], now: Timestamp, findings: &mut Findi
                 error,
             );
         }
+        if let Some(error) = &route.task_error {
+            let subject = format!("the route to {}", route.service);
+            add(format!("route/{}", route.service), Topic::Failed, subject, "keeps failing", error);
+        }
         if let Some(error) = &route.proxy_error {
             add(PROXY_KEY.to_owned(), Topic::Node, "the proxy".to_owned(), "does not run", error);
         }
@@ -35,5 +43,22 @@ pub(super) fn find(routes: &[RouteSummary], now: Timestamp, findings: &mut Findi
     // A new leader has not heard from the proxies yet.
     if routes.iter().any(|route| route.serving_nodes == 0) {
         findings.unknown.insert(PROXY_KEY.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_requests_are_a_problem_only_once_they_outlast_the_report_of_a_single_one() {
+        let route =
+            RouteSummary { service: "shop_web".into(), task_error: Some("refused".into()), ..RouteSummary::default() };
+        let mut findings = Findings::default();
+        find(&[route], Timestamp::UNIX_EPOCH, &mut findings);
+
+        let (notice, delay) = &findings.problems["route/shop_web"];
+        assert_eq!((notice.topic, notice.detail.as_str()), (Topic::Failed, "refused"));
+        assert!(*delay > SignedDuration::from_secs(60));
     }
 }

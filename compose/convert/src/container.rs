@@ -37,7 +37,11 @@ pub(super) fn container(
         stop_signal: service.stop_signal.clone(),
         stop_grace_period: service.stop_grace_period.map(model::Duration::as_std),
         healthcheck: service.healthcheck.as_ref().map(healthcheck),
-        probes: problems.read_key(service, hoist_keys::PROBE, hoist_keys::probes).map(Box::new),
+        // A step serves nothing. It keeps the key, which is part of its digest.
+        probes: problems
+            .read_key(service, hoist_keys::PROBE, hoist_keys::probes)
+            .filter(|_| !service.labels.contains_key(hoist_proto::label::PRE_START_OF))
+            .map(Box::new),
         init: service.init,
         restart: restart(service, problems),
         auto_remove: false,

@@ -1,7 +1,10 @@
 //! Routes: host names, HTTPS, and updates that drop no request.
 
 mod certificates;
+mod load;
 mod pebble;
+mod release_pairs;
+mod releases;
 mod requests;
 mod updates;
 

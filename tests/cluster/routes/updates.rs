@@ -1,17 +1,13 @@
 //! Updates under load, services that sleep, and scaling by requests.
 
-use std::{io::Read, process::Stdio};
-
-use super::{Background, curl, received, site};
+use super::{
+    curl,
+    load::{assert_no_request_failed, start_wrk},
+    received, site,
+};
 use crate::support::{shop::ShopLab, wait_until};
 
 const REPLICAS: &str = "service ls --format {{.Replicas}}";
-
-fn start_wrk(shop: &ShopLab, connections: &str, path: &str) -> Background {
-    let mut wrk = shop.command("wrk");
-    wrk.args(["-t1", "-c", connections, "-d200s", "--timeout", "60s", "-H", "Host: shop.test"]);
-    Background::start(wrk.arg(format!("http://10.213.0.1{path}")).stdout(Stdio::piped()))
-}
 
 /// Replaces the tasks several times while requests that take a second are open at all of them.
 fn update_under_load(deploy: &str) {
@@ -26,13 +22,9 @@ fn update_under_load(deploy: &str) {
         assert_eq!(received(&shop, 2, "http://shop.test/")["release"], number.to_string());
     };
     release(0);
-    let mut wrk = start_wrk(&shop, "10", "/sleep/1");
+    let wrk = start_wrk(&shop, "10", "/sleep/1");
     (1..=4).for_each(release);
-    shop.shell("m1", &format!("kill -INT {}", wrk.0.id())).ok();
-    let mut report = String::new();
-    wrk.0.stdout.take().unwrap().read_to_string(&mut report).unwrap();
-    let is_clean = !report.contains("Non-2xx") && !report.contains("Socket errors");
-    assert!(is_clean && report.contains(" requests in ") && !report.contains(" 0 requests in "), "{report}");
+    assert_no_request_failed(&shop, wrk);
 }
 
 #[test]
@@ -42,7 +34,9 @@ fn no_request_fails_while_two_replicas_are_replaced() {
 
 #[test]
 fn no_request_fails_while_a_single_replica_is_stopped_first() {
-    update_under_load("deploy: {placement: {constraints: [node.role == worker]}}");
+    update_under_load(
+        "deploy: {update_config: {order: stop-first, monitor: 0s}, placement: {constraints: [node.role == worker]}}",
+    );
 }
 
 #[test]

@@ -1,0 +1,140 @@
+//! What serves stays until its successor has served: with data, other ports, restarts and other users' releases.
+
+use super::{
+    curl,
+    load::{assert_no_request_failed, open_stream, start_wrk},
+    site,
+};
+use crate::support::{CommandOutput, lab::TestLab, shop::ShopLab, wait_until};
+
+const CONTAINERS: &str = "compose ps --format '{{.Name}} {{.ID}}' web";
+
+pub fn one_machine() -> ShopLab {
+    ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]))
+}
+
+/// Returns a file whose service runs `tests/clients/release.py` behind a route, with further lines.
+pub fn web(release: &str, fault: &str, lines: &[&str]) -> String {
+    let environment = format!("environment: {{RELEASE: {release}, FAULT: '{fault}'}}");
+    let service = site("web", &[&["x-hoist-route: shop.test:8000", &environment], lines].concat());
+    format!("services:\n{}", service.replace("site.py", "release.py"))
+}
+
+#[track_caller]
+pub fn assert_serves(shop: &ShopLab, release: &str) {
+    assert_eq!(curl(shop, 1, "'http://shop.test/sleep/0.05/[1-6]'").ok(), release.repeat(6));
+}
+
+#[track_caller]
+fn assert_rolled_back(up: &CommandOutput, why: &str) {
+    assert!(up.code == 1 && up.stderr.contains("was rolled back") && up.stderr.contains(why), "{up:#?}");
+}
+
+#[test]
+fn the_old_container_outlives_failed_releases_and_passes_its_name_on_to_a_good_one() {
+    let shop = one_machine();
+    let named = "container_name: site";
+    shop.up(&web("one", "", &[named])).ok();
+    assert_serves(&shop, "one");
+    let before = shop.m1(CONTAINERS).ok();
+
+    assert_rolled_back(&shop.up(&web("two", "crash-later", &[named, "restart: always"])), "| this is release two");
+    assert_rolled_back(&shop.up(&web("three", "finish", &[named])), "exited (0)");
+    let hook = shop.up(&web("four", "", &[named, "post_start: [{command: [/bin/false]}]"]));
+    assert_rolled_back(&hook, "post_start");
+    assert!(!hook.stderr.contains("service ps"), "{hook:#?}");
+
+    shop.shell("m1", "hoist compose stop; hoist compose start").ok();
+    assert_serves(&shop, "one");
+    assert_eq!(shop.m1(CONTAINERS).ok(), before);
+
+    let load = start_wrk(&shop, "4", "/sleep/0.1");
+    shop.up(&web("five", "other-port", &[named]).replace("shop.test:8000", "shop.test:9000")).ok();
+    assert_eq!(shop.m1("ps -a --format {{.Names}}").ok(), "site\n");
+    assert_serves(&shop, "five");
+    assert_no_request_failed(&shop, load);
+}
+
+#[test]
+fn a_replica_with_data_stops_last_and_its_stream_holds_up_no_request() {
+    let shop = ShopLab::new(1, 1);
+    let file = |release, fault, more| {
+        let lines = ["stop_grace_period: 2m", "healthcheck: {test: [CMD, /bin/true]}", more];
+        // A second writer would not get the lock.
+        let locked = "exec /usr/bin/flock -n /data/lock /usr/bin/python3";
+        web(release, fault, &lines).replace("volumes: [", "volumes: [/data, ").replace("exec /usr/bin/python3", locked)
+    };
+    shop.up(&file("one", "", "")).ok();
+    assert_serves(&shop, "one");
+    shop.m1("compose exec -T web /bin/touch /data/rows").ok();
+    let before = shop.m1(CONTAINERS).ok();
+    let load = start_wrk(&shop, "4", "/sleep/0.1");
+    let _stream = open_stream(&shop, 2);
+
+    let nowhere = "deploy: {placement: {constraints: [node.labels.typo == x]}}";
+    assert_eq!(shop.up(&file("two", "", nowhere)).code, 1);
+    assert_rolled_back(&shop.up(&file("three", "", "pre_start: [{command: [/bin/false]}]")), "exit 1");
+    assert_eq!(shop.m1(CONTAINERS).ok(), before);
+
+    shop.up(&file("four", "", "")).ok();
+    assert_rolled_back(&shop.up(&file("five", "crash", "")), "| this is release five");
+    assert_serves(&shop, "four");
+    shop.m1("exec shop-web-1 /bin/ls /data/rows").ok();
+    assert_no_request_failed(&shop, load);
+}
+
+#[test]
+fn restarts_and_scaling_down_finish_their_requests() {
+    let shop = ShopLab::new(1, 1);
+    let file = |version: u32| {
+        let lines = ["deploy: {replicas: 3}", "depends_on: {db: {condition: service_started, restart: true}}"];
+        web("one", "", &lines) + &format!("  db: {{image: busybox, init: true, command: sleep {version}000}}\n")
+    };
+    shop.up(&file(1)).ok();
+    assert_serves(&shop, "one");
+    let load = start_wrk(&shop, "9", "/sleep/1");
+
+    shop.up(&file(2)).ok();
+    for command in ["compose restart web", "stop shop-web-3", "compose scale web=1", "restart shop-web-1"] {
+        shop.m1(command).ok();
+        assert_serves(&shop, "one");
+    }
+    assert_no_request_failed(&shop, load);
+}
+
+#[test]
+fn up_fails_if_another_replaces_its_release_and_that_one_is_no_fallback() {
+    let shop = one_machine();
+    shop.up(&web("one", "", &[])).ok();
+    assert_serves(&shop, "one");
+
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| shop.up(&web("two", "hang", &[])));
+        shop.wait_for("m1", "compose logs", "this is release two");
+        assert_rolled_back(&shop.up(&web("three", "crash", &[])), "| this is release three");
+
+        let first = first.join().unwrap();
+        assert!(first.code == 1 && first.stderr.contains("was replaced by another"), "{first:#?}");
+    });
+    assert_serves(&shop, "one");
+}
+
+#[test]
+fn a_service_wakes_after_a_failed_migration() {
+    let shop = one_machine();
+    let file = |release, exit_code: u8| {
+        let lines = [
+            "x-hoist-scale: {idle: 2s}",
+            "depends_on: {migrate: {condition: service_completed_successfully, restart: true}}",
+        ];
+        web(release, "", &lines) + &format!("  migrate: {{image: busybox, command: sh -c 'exit {exit_code}'}}\n")
+    };
+    shop.up(&file("one", 0)).ok();
+    assert_serves(&shop, "one");
+
+    for (release, exit_code) in [("one", 1), ("two", 2)] {
+        assert_eq!(shop.up(&file(release, exit_code)).code, 1);
+        assert!(wait_until(|| shop.m1("ps -q").ok().is_empty()));
+        assert_serves(&shop, "one");
+    }
+}
