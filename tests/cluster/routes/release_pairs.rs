@@ -106,8 +106,13 @@ impl Situation {
         web(release, fault, &lines.iter().map(String::as_str).collect::<Vec<_>>()) + &others
     }
 
+    /// Plays in a thread whose name, which a failure shows, describes the situation.
     fn play(&self) {
-        eprintln!("{self:?}");
+        let thread = std::thread::Builder::new().name(format!("{:?}", self.0));
+        std::thread::scope(|scope| thread.spawn_scoped(scope, || self.release_under_load()).unwrap().join().unwrap());
+    }
+
+    fn release_under_load(&self) {
         let shop = if self.has(Nodes(3)) { ShopLab::new(1, 2) } else { one_machine() };
         let is_asleep = || shop.m1("route ls --format {{.Ready}}").ok().contains("asleep");
         shop.up(&self.file("one", Good)).ok();
