@@ -54,6 +54,7 @@ fn files_of_a_laptop_reach_every_node_and_a_change_replaces_only_their_users() {
     assert_ne!(from_laptop(&shop, "compose exec -T other touch /www/new").code, 0);
 
     let before = ["web", "other"].map(|service| containers(&shop, service));
+    shop.shell("m1", "chown -R 1234:1234 laptop").ok();
     let unchanged = from_laptop(&shop, "up -d");
     assert!(unchanged.code == 0 && !unchanged.stderr.contains("Sending"), "{unchanged:?}");
     assert_eq!(containers(&shop, "web"), before[0]);

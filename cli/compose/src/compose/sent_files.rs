@@ -18,6 +18,7 @@ use hoist_cli_engine::container::archive::{PackSource, pack};
 use hoist_compose::model::{MountKind, Project, Service, hoist_keys};
 use hoist_convert::own_paths;
 use hoist_proto::spec::{PathState, SentFiles};
+use rustix::fs::{FileType, Mode as FileMode};
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
@@ -158,10 +159,23 @@ fn image_name(path: &Path) -> Result<String, Unsendable> {
             return Err(Unsendable::Special(path));
         }
         hasher.update(path.strip_prefix(&root).unwrap_or(&path).as_os_str().as_bytes());
-        hasher.update(format!("\0{} {} {} {}\0", meta.mode(), meta.uid(), meta.gid(), content.len()));
+        let (uid, gid) = significant_owner(meta.mode(), meta.uid(), meta.gid());
+        hasher.update(format!("\0{} {uid} {gid} {}\0", meta.mode(), content.len()));
         hasher.update(content);
     }
     Ok(format!("{}:{}", SentFiles::REPOSITORY, &hoist_toolbox::hex(&hasher.finalize())[..32]))
+}
+
+/// Returns a file's user and group, each replaced by 0 if it has no effect on who can read or run the file.
+fn significant_owner(mode: u32, uid: u32, gid: u32) -> (u32, u32) {
+    // The mount is read-only, so the permissions to write do not count.
+    let [user, group, others] = [6, 3, 0].map(|shift| (mode >> shift) & 0o5);
+    let is_file = FileType::from_raw_mode(mode) == FileType::RegularFile;
+    let runs_with = |bit| is_file && FileMode::from_raw_mode(mode).contains(bit);
+
+    let user_matters = user != group || user != others || runs_with(FileMode::SUID);
+    let group_matters = group != others || runs_with(FileMode::SGID);
+    (if user_matters { uid } else { 0 }, if group_matters { gid } else { 0 })
 }
 
 async fn upload(context: &Context, path: &Path, image: &str) -> Result<(), Failure> {
@@ -184,6 +198,16 @@ mod tests {
     use std::{fs, os::unix::fs::PermissionsExt};
 
     use super::*;
+
+    #[test]
+    fn owner_counts_only_where_it_decides_about_access() {
+        for public in [0o100_644, 0o100_664, 0o100_755, 0o042_775, 0o120_777] {
+            assert_eq!(significant_owner(public, 7, 8), (0, 0), "{public:o}");
+        }
+        assert_eq!(significant_owner(0o100_600, 7, 8), (7, 0));
+        assert_eq!(significant_owner(0o100_640, 7, 8), (7, 8));
+        assert_eq!(significant_owner(0o104_755, 7, 8), (7, 0));
+    }
 
     #[test]
     fn the_name_depends_on_contents_names_and_modes_but_not_on_times() {
