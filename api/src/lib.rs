@@ -47,6 +47,7 @@ pub use hoist::data::{find_missing_data, measure_data};
 pub use hoist::deleted_paths::accept_for_up as accept_deleted_paths;
 pub use hoist::deleted_volumes::sweep_deleted_volumes;
 pub use hoist::distribution::{fetch_on, with_address};
+pub use hoist::image_copies::{keep_on, relay_on};
 pub use hoist::input_meter::InputMeters;
 pub use hoist::node_call::call_node;
 pub use hoist::node_reports::{condition_of, cpu_of, read_from_node};

@@ -5,7 +5,7 @@
 //! - `autoscale` adjusts the number of replicas to their load.
 //! - `sleep` scales services without requests to zero, and back.
 //! - `certificates` obtains and renews the certificates of routed hosts.
-//! - `moves` takes volumes to other nodes. The control plane's loops for backups run here too.
+//! - `moves` takes volumes to other nodes. The control plane's loops for backups and for copies of images run here too.
 //! - `checkpoints` copies volumes before an update with `undo_data`, and restores them if it fails.
 //! - `prefetch` downloads the images of jobs while they wait.
 //! - `sessions` gives interactive sessions their files when they start, and stops them when they are idle.
@@ -51,6 +51,7 @@ async fn lead(leader: &Leader) {
         supervise("followed tags", || follow::run(leader)),
         supervise("autoscaling", || autoscale::run(leader)),
         supervise("prefetching", || prefetch::run(leader)),
+        supervise("image copies", || leader.control.keep_image_copies()),
         supervise("sessions", || sessions::run(leader)),
         supervise("sleep", || sleep::run(leader)),
         supervise("certificates", || certificates::run(leader)),

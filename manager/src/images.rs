@@ -6,8 +6,8 @@ use std::{future::Future, pin::Pin, time::Duration};
 use hoist_proto::{
     id::NodeId,
     spec::{
-        ClusterNetwork, ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, PullPolicy, ResourceKind,
-        TaskImage, TaskStatus, VolumeSpec,
+        ClusterNetwork, ContainerSpec, KeepImage, Mount, NetworkSpec, Node, PlannedMounts, ProjectEvent, PullPolicy,
+        RelayError, RelayImage, ResourceKind, TaskImage, TaskStatus, VolumeSpec, VolumeStepError,
     },
 };
 use tokio::sync::mpsc::Sender;
@@ -88,6 +88,29 @@ pub trait ImageSource: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Option<TaskImage>> + Send + 'a>> {
         let _ = (image, at);
         Box::pin(std::future::ready(None))
+    }
+
+    /// Makes a node keep an image for the cluster, and returns when it is on that node's disk.
+    fn keep_on<'a>(
+        &'a self,
+        node: &'a Node,
+        request: KeepImage,
+    ) -> Pin<Box<dyn Future<Output = Result<(), VolumeStepError>> + Send + 'a>> {
+        let why = format!("it has no store for image {}", request.id);
+        Box::pin(std::future::ready(Err(VolumeStepError::Refused { node: node.display_name().to_owned(), why })))
+    }
+
+    /// Makes a manager pull an image for another node, and returns its id.
+    fn relay_on<'a>(
+        &'a self,
+        manager: &'a Node,
+        request: RelayImage,
+    ) -> Pin<Box<dyn Future<Output = Result<String, RelayError>> + Send + 'a>> {
+        let _ = manager;
+        Box::pin(std::future::ready(Err(RelayError::Unavailable(format!(
+            "it has no store for image {}",
+            request.image
+        )))))
     }
 
     /// Checks that this machine accepts a container's settings. The error is for users.

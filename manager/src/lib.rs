@@ -29,6 +29,7 @@ mod device_use;
 pub mod dispatcher;
 mod error;
 mod hash;
+mod image_copies;
 mod images;
 mod jobs;
 mod leader;

@@ -165,6 +165,7 @@ impl Manager {
             progress,
             control.inner.routes.clone(),
             control.inner.deletions.clone(),
+            crate::dispatcher::ClusterImages { catalog: control.inner.catalog.clone(), source: own.images.clone() },
             leadership.clone(),
             callers,
         );

@@ -130,7 +130,10 @@ impl Member {
                 return Some(image);
             }
         }
-        None
+
+        // The name was lost with its node, but the copies of the image were not.
+        let kept = self.control()?.image_in_use(name).filter(|image| image.is_cluster_only)?;
+        Some(TaskImage { id: kept.id, node: kept.lost_origin? })
     }
 
     /// Returns another node as a source of images, unless this node is not in a cluster.

@@ -25,6 +25,13 @@ pub struct DaemonComponents {
     supervisor: Supervisor,
 }
 
+/// Returns the file in which `hoist login` stores the logins of the daemon's user.
+fn login_file() -> Option<PathBuf> {
+    let chosen = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
+    let directory = chosen.or_else(|| Some(std::env::home_dir()?.join(".docker")))?;
+    Some(directory.join("config.json"))
+}
+
 /// Opens the components in dependency order.
 pub async fn build(
     settings: &DaemonSettings,
@@ -36,6 +43,8 @@ pub async fn build(
     let images_options = hoist_image::ImageStoreOptions {
         insecure_registries: settings.insecure_registries.clone(),
         mirrors: settings.registry_mirrors.clone(),
+        mirrors_by_registry: settings.mirrors.clone(),
+        mirror_auth_file: login_file(),
         proxies: hoist_image::RegistryProxies {
             http: settings.proxies.http_proxy.clone(),
             https: settings.proxies.https_proxy.clone(),

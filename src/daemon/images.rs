@@ -8,15 +8,15 @@ use std::{
 };
 
 use hoist_engine::{ContainerListOptions, Engine};
-use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullOptions, Reference};
+use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullNames, PullOptions, PullPolicy, Reference};
 use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage, VolumeSource};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label::PROJECT,
     spec::{
-        ClusterNetwork, ContainerSpec, Mount, NetworkSpec, PlannedMounts, ProjectEvent, ResourceKind, TaskImage,
-        VolumeSpec,
+        ClusterNetwork, ContainerSpec, KeepImage, Mount, NetworkSpec, Node, NodeState, PlannedMounts, ProjectEvent,
+        RegistryAuth, RelayError, RelayImage, ResourceKind, TaskImage, VolumeSpec, VolumeStepError,
     },
 };
 use hoist_toolbox::{blocking, chain};
@@ -25,6 +25,8 @@ use tokio::sync::mpsc::Sender;
 
 use hoist_api::{ApiState, auth, error::ApiError, stream::progress::ProgressQueue, used_by};
 use hoist_cluster::Member;
+
+const STARTING: &str = "the leader is still starting";
 
 /// Pulls images for the control plane, and removes them for `down --rmi`.
 pub struct LocalImages {
@@ -40,7 +42,8 @@ impl LocalImages {
     async fn pull_from_managers(&self, name: &str, only: Option<&NodeId>) -> Option<String> {
         let member = self.member.get()?;
         let reference = Reference::parse(name).ok()?.with_default_tag();
-        for node in member.other_managers().into_iter().filter(|node| only.is_none_or(|only| node.id == *only)) {
+        let is_asked = |node: &Node| only.map_or(node.status.state != NodeState::Down, |only| node.id == *only);
+        for node in member.other_managers().into_iter().filter(is_asked) {
             let found = match member.find_image(&node, name).await {
                 Ok(found) => found,
                 Err(error) => {
@@ -49,7 +52,12 @@ impl LocalImages {
                 }
             };
             let Ok(id) = found.id.parse() else { continue };
-            let options = PullOptions { id: Some(id), peers: vec![found.peer], ..PullOptions::default() };
+            let options = PullOptions {
+                policy: PullPolicy::Never,
+                id: Some(id),
+                peers: vec![found.peer],
+                ..PullOptions::default()
+            };
             match self.engine.images().pull(&reference, options, Arc::new(())).await {
                 Ok(image) if image.id.to_string() == found.id => return Some(found.id),
                 Ok(_) => {}
@@ -59,14 +67,97 @@ impl LocalImages {
         None
     }
 
-    async fn pull(&self, wanted: RequiredImage<'_>, events: &Sender<ProjectEvent>) -> Result<String, ApiError> {
-        let RequiredImage { image: name, platform, policy, credentials } = wanted;
+    /// Copies the image with this id from other nodes, and gives it the name.
+    async fn copy(&self, name: &str, id: &str, sources: &[(NodeId, String)], names: PullNames) -> Option<String> {
+        let member = self.member.get()?;
+        let peers = sources.iter().filter_map(|(node, address)| member.image_peer(node, address)).collect();
+        let options = PullOptions {
+            policy: PullPolicy::Never,
+            id: Some(id.parse().ok()?),
+            peers,
+            names,
+            ..PullOptions::default()
+        };
+
+        let image = self.engine.images().pull(&Reference::parse(name).ok()?, options, Arc::new(())).await.ok()?;
+        Some(image.id.to_string())
+    }
+
+    /// Lets another manager pull an image from a registry that this one cannot reach.
+    async fn pull_through_manager(&self, wanted: RequiredImage<'_>) -> Option<String> {
+        let member = self.member.get()?;
+        let request = RelayImage {
+            image: wanted.image.to_owned(),
+            platform: Some(wanted.platform.map_or_else(|| hoist_image::Platform::host().to_string(), str::to_owned)),
+            auth: wanted.credentials.map(|header| RegistryAuth(header.to_owned())),
+            has_fallback: true,
+        };
+
+        let relayed = member.control()?.relay_image(&member.node()?, &request).await.ok()?;
+        let (image, address) = hoist_api::with_address(self.api.get()?, relayed);
+        self.copy(wanted.image, &image.id, &[(image.node, address)], PullNames::TagAndDigest).await
+    }
+
+    /// Gets an image from its registry or from the cluster, and returns its id.
+    async fn fetch(&self, wanted: RequiredImage<'_>, events: &Sender<ProjectEvent>) -> Result<String, ApiError> {
+        let name = wanted.image;
+        let platform = wanted
+            .platform
+            .map(str::parse)
+            .transpose()
+            .map_err(|err| ApiError::bad_request(format!("{name}: {err}")))?;
+        let is_missing = self.engine.images().get_for(name, platform.as_ref()).await.is_err();
+        let control =
+            self.member.get().and_then(Member::control).filter(|_| is_missing && wanted.policy != PullPolicy::Always);
+        let in_use = control.and_then(|control| control.image_in_use(name));
+
+        if let Some(kept) = in_use.as_ref().filter(|image| image.is_cluster_only) {
+            // A user may have loaded a newer image of this name on a manager.
+            if let Some(id) = self.pull_from_managers(name, None).await {
+                return Ok(id);
+            }
+            let copied = self.copy(name, &kept.id, &kept.sources, PullNames::Tag).await;
+            return copied
+                .ok_or_else(|| ApiError::unavailable(format!("cannot copy image {name} from the nodes that have it")));
+        }
+
+        let auth = wanted.credentials.map(auth::decode).transpose()?.flatten();
+        let options = PullOptions {
+            platform,
+            auth,
+            policy: wanted.policy,
+            has_fallback: in_use.is_some(),
+            ..PullOptions::default()
+        };
+        let error = match self.pull(name, options, events).await {
+            Ok(id) => return Ok(id),
+            Err(error) => error,
+        };
+
+        if let Some(image) = in_use.filter(|_| error.is_registry_unavailable())
+            && let Some(id) = self.copy(name, &image.id, &image.sources, PullNames::TagAndDigest).await
+        {
+            return Ok(id);
+        }
+        if let Some(id) = self.pull_from_managers(name, None).await {
+            return Ok(id);
+        }
+        if error.is_connection_failure()
+            && let Some(id) = self.pull_through_manager(wanted).await
+        {
+            return Ok(id);
+        }
+        Err(error.into())
+    }
+
+    async fn pull(
+        &self,
+        name: &str,
+        options: PullOptions,
+        events: &Sender<ProjectEvent>,
+    ) -> Result<String, hoist_image::Error> {
         let reference = Reference::parse(name)?.with_default_tag();
-        let platform =
-            platform.map(str::parse).transpose().map_err(|err| ApiError::bad_request(format!("{name}: {err}")))?;
         let board = Arc::new(ProgressQueue::default());
-        let auth = credentials.map(auth::decode).transpose()?.flatten();
-        let options = PullOptions { platform, auth, policy, ..PullOptions::default() };
         let mut pulling = Box::pin(self.engine.images().pull(&reference, options, board.clone()));
         loop {
             tokio::select! {
@@ -102,11 +193,29 @@ impl ImageSource for LocalImages {
         wanted: RequiredImage<'a>,
         events: &'a Sender<ProjectEvent>,
     ) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send + 'a>> {
+        Box::pin(async move { self.fetch(wanted, events).await.map_err(|error| error.message) })
+    }
+
+    fn keep_on<'a>(
+        &'a self,
+        node: &'a Node,
+        request: KeepImage,
+    ) -> Pin<Box<dyn Future<Output = Result<(), VolumeStepError>> + Send + 'a>> {
         Box::pin(async move {
-            match self.pull(wanted, events).await {
-                Ok(id) => Ok(id),
-                Err(error) => self.pull_from_managers(wanted.image, None).await.ok_or(error.message),
-            }
+            let starting =
+                || VolumeStepError::NoAnswer { node: node.display_name().to_owned(), why: STARTING.to_owned() };
+            hoist_api::keep_on(self.api.get().ok_or_else(starting)?, node, request).await
+        })
+    }
+
+    fn relay_on<'a>(
+        &'a self,
+        manager: &'a Node,
+        request: RelayImage,
+    ) -> Pin<Box<dyn Future<Output = Result<String, RelayError>> + Send + 'a>> {
+        Box::pin(async move {
+            let api = self.api.get().ok_or_else(|| RelayError::Unavailable(STARTING.to_owned()))?;
+            hoist_api::relay_on(api, manager, request).await
         })
     }
 

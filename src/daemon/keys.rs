@@ -59,6 +59,7 @@ pub const SUPPORTED_KEYS: &[&str] = &[
     "max-concurrent-uploads",
     "max-download-attempts",
     "metrics-addr",
+    "mirrors",
     "mtu",
     "no-new-privileges",
     "node-generic-resources",

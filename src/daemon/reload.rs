@@ -27,7 +27,11 @@ pub async fn on_hangup(flags: DaemonFlags, first: DaemonSettings, state: ApiStat
 
 async fn apply(old: DaemonSettings, new: DaemonSettings, state: &ApiState) -> DaemonSettings {
     log::set_level(&new);
-    state.engine.images().set_registries(new.registry_mirrors.clone(), new.insecure_registries.clone()).await;
+    state
+        .engine
+        .images()
+        .set_registries(new.registry_mirrors.clone(), new.mirrors.clone(), new.insecure_registries.clone())
+        .await;
     state.engine.set_runtimes(new.runtimes());
     let mut facts = (*state.facts()).clone();
     facts.debug = new.debug;
@@ -56,6 +60,7 @@ async fn apply(old: DaemonSettings, new: DaemonSettings, state: &ApiState) -> Da
         runtimes: new.runtimes.clone(),
         default_runtime: new.default_runtime.clone(),
         registry_mirrors: new.registry_mirrors.clone(),
+        mirrors: new.mirrors.clone(),
         insecure_registries: new.insecure_registries.clone(),
         ..old
     };

@@ -47,6 +47,8 @@ pub struct DaemonSettings {
     pub tlskey: Option<PathBuf>,
     pub insecure_registries: Vec<String>,
     pub registry_mirrors: Vec<String>,
+    /// The mirrors of any registry, by its `host[:port]`.
+    pub mirrors: BTreeMap<String, Vec<String>>,
     pub proxies: ProxySettings,
     pub default_address_pools: Vec<AddressPool>,
     pub bip: Option<String>,
@@ -224,6 +226,7 @@ impl DaemonSettings {
         self.runtimes().check().map_err(DaemonError::part("invalid OCI runtimes"))?;
         self.devices()?;
         self.image_keep_free()?;
+        self.mirrors.iter().try_for_each(|(registry, mirrors)| check_mirrors(registry, mirrors))?;
         for label in &self.labels {
             if !label.contains('=') {
                 return Err(invalid_setting("label", label, "expected KEY=VALUE"));
@@ -383,6 +386,36 @@ pub(super) fn invalid_setting(setting: &'static str, value: &str, reason: &str) 
     DaemonError::Setting { setting, value: value.to_owned(), reason: reason.to_owned() }
 }
 
+fn check_mirrors(registry: &str, mirrors: &[String]) -> Result<(), DaemonError> {
+    if !hoist_image::Reference::parse(&format!("{registry}/image")).is_ok_and(|name| name.domain() == registry) {
+        return Err(invalid_setting(
+            "mirrors",
+            registry,
+            "expected a registry as in image names, such as ghcr.io or docker.io",
+        ));
+    }
+
+    for mirror in mirrors {
+        if mirror.contains('@') {
+            return Err(invalid_setting(
+                "mirrors",
+                registry,
+                "an address contains a login; store it with \"hoist login\"",
+            ));
+        }
+
+        let address = mirror.strip_prefix("https://").or_else(|| mirror.strip_prefix("http://")).unwrap_or_default();
+        if address.is_empty() || address.starts_with('/') || address.contains([' ', '?', '#']) {
+            return Err(invalid_setting(
+                "mirrors",
+                mirror,
+                "expected an address such as https://cache.example.com/ghcr",
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn pool(given: &AddressPool) -> Result<SubnetPool, DaemonError> {
     let AddressPool { base, size } = given;
     let text = format!("base={base},size={size}");
@@ -398,6 +431,14 @@ fn pool(given: &AddressPool) -> Result<SubnetPool, DaemonError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mirrors_need_a_registry_and_addresses_without_logins() {
+        let is_valid = |registry, mirror: &str| check_mirrors(registry, &[mirror.to_owned()]).is_ok();
+        assert!(is_valid("ghcr.io", "https://cache/ghcr") && is_valid("docker.io", "http://cache:5000"));
+        assert!(["ghcr", "https://ghcr.io", "ghcr.io/team", "*"].iter().all(|key| !is_valid(key, "https://cache")));
+        assert!(["cache", "https://", "https://a:b@cache"].iter().all(|mirror| !is_valid("ghcr.io", mirror)));
+    }
 
     #[test]
     fn address_pools_are_parsed_and_validated() {

@@ -45,10 +45,14 @@ impl TestLab {
 
     /// Listens on a free port of [`LAB_HOST`].
     pub fn listen(&self) -> TcpListener {
+        self.listen_on(0)
+    }
+
+    pub fn listen_on(&self, port: u16) -> TcpListener {
         let namespace = std::fs::File::open(format!("/proc/{}/ns/net", self.outside.id())).expect("the lab exists");
         let bind = || {
             nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWNET).expect("the thread can enter the lab");
-            TcpListener::bind((LAB_HOST, 0)).expect("the address exists")
+            TcpListener::bind((LAB_HOST, port)).expect("the address exists")
         };
         thread::scope(|scope| scope.spawn(bind).join().expect("the port is open"))
     }

@@ -32,7 +32,19 @@ impl LabRegistry {
     }
 
     pub fn start(shop: &ShopLab) -> Self {
+        Self::with_auth(shop, &json!({}))
+    }
+
+    /// Starts it again with the same images, which only `ann` with the password `secret` can read from now on.
+    pub fn into_private(self, shop: &ShopLab) -> Self {
+        drop(self);
+        run(shop.command("htpasswd").args(["-Bbc", "htpasswd", "ann", "secret"])).ok();
+        Self::with_auth(shop, &json!({ "htpasswd": { "realm": "lab", "path": "htpasswd" } }))
+    }
+
+    fn with_auth(shop: &ShopLab, auth: &serde_json::Value) -> Self {
         let config = json!({
+            "auth": auth,
             "version": "0.1", "log": { "level": "error" }, "http": { "addr": REGISTRY },
             "storage": { "filesystem": { "rootdirectory": shop.path().join("registry") } },
         });
@@ -40,7 +52,7 @@ impl LabRegistry {
         let (log, mut serve) = (shop.path().join("registry.log"), shop.command("docker-registry"));
         serve.args(["serve", "registry.yml"]).env("OTEL_TRACES_EXPORTER", "none").stderr(Stdio::null());
         let registry = Self { server: serve.stdout(fs::File::create(&log).unwrap()).spawn().unwrap(), log };
-        assert!(wait_until(|| run(shop.command("curl").args(["-sf", &format!("http://{REGISTRY}/v2/")])).code == 0));
+        assert!(wait_until(|| run(shop.command("curl").args(["-s", &format!("http://{REGISTRY}/v2/")])).code == 0));
         registry
     }
 

@@ -246,6 +246,16 @@ impl Error {
         Error::Invalid { what: what.into(), message: message.into() }
     }
 
+    /// Returns whether the connection to a registry has failed, so that another machine may have more success.
+    pub fn is_connection_failure(&self) -> bool {
+        matches!(self, Error::Unreachable { .. } | Error::Interrupted { .. } | Error::Truncated { .. })
+    }
+
+    /// Returns whether a registry is down, hangs or limits requests, which says nothing about the image.
+    pub fn is_registry_unavailable(&self) -> bool {
+        self.is_connection_failure() || matches!(self, Error::Registry { status: 408 | 429 | 500..=599, .. })
+    }
+
     /// Returns whether a disk was full.
     pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self, Error::DiskFull { .. })

@@ -77,9 +77,9 @@ pub use hoist_proto::spec::{PullPolicy, RegistryCredentials};
 pub use images::{
     BuildLayer, BuiltImageOptions, BuiltLayer, CacheLocation, CacheManifest, CachedImage, ChangeKind, CommitOptions,
     ContainerUse, FileChange, HistoryEntry, Image, ImageLease, ImageListFilter, ImageRemoveOptions, ImageStore,
-    ImageSummary, ImportOptions, IndexFormat, IndexImage, LayerArchive, LoadedImage, PeerBlob, PeerManifest,
-    PlatformVariant, PruneOptions, PruneReport, PullOptions, PushOptions, PushedManifest, RemovedItem, SaveFormat,
-    Snapshot,
+    ImageSummary, ImportOptions, IndexFormat, IndexImage, KeptAs, LayerArchive, LoadedImage, PeerBlob, PeerManifest,
+    PlatformVariant, PruneOptions, PruneReport, PullNames, PullOptions, PushOptions, PushedManifest, RemovedItem,
+    SaveFormat, Snapshot,
 };
 pub use options::{BuiltinImage, BuiltinImageSource, ImagePeer, ImageStoreOptions, RegistryProxies, RetryPolicy};
 pub use pipeline::decompress;

@@ -1,5 +1,6 @@
 //! The settings of the image store and of its connections to registries.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +19,10 @@ pub struct ImageStoreOptions {
     pub certs_dirs: Vec<PathBuf>,
     /// Base addresses (`https://mirror.example`) that are tried before docker.io.
     pub mirrors: Vec<String>,
+    /// Base addresses that are tried before any registry, by its `host[:port]`.
+    pub mirrors_by_registry: BTreeMap<String, Vec<String>>,
+    /// Docker's `config.json` with the logins of mirrors; `auth_file` if `None`.
+    pub mirror_auth_file: Option<PathBuf>,
     /// Docker's `config.json` with stored credentials; with `None`, none are read.
     pub auth_file: Option<PathBuf>,
     /// Maximum number of layers downloaded at once, in all pulls together.
@@ -58,6 +63,8 @@ impl Default for ImageStoreOptions {
             insecure_registries: Vec::new(),
             certs_dirs: vec!["/etc/hoist/certs.d".into(), "/etc/docker/certs.d".into()],
             mirrors: Vec::new(),
+            mirrors_by_registry: BTreeMap::new(),
+            mirror_auth_file: None,
             auth_file: None,
             max_downloads: 3,
             range_bytes: 16 << 20,

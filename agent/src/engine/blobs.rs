@@ -1,4 +1,6 @@
-//! Tells the leader which blobs this node has, and asks it from which node to read the next one.
+//! Tells the leader which blobs and images this node has, and asks it from which node to read the next one.
+
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hoist_image::{BlobDirectory, BlobQuery, BlobSource, ImagePeer};
@@ -8,16 +10,27 @@ use tokio_util::sync::CancellationToken;
 
 use super::{EngineMachine, cluster_data::ask};
 
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 impl EngineMachine {
     /// Reports the blobs whenever they may have changed, and to each new leader; runs until cancelled.
     pub(super) async fn report_blobs(&self, cancel: CancellationToken) {
         let work = async {
             loop {
-                self.inner.blobs_changed.notified().await;
+                tokio::select! {
+                    () = self.inner.blobs_changed.notified() => {}
+                    () = self.inner.engine.images().held_changed() => self.inner.may_collect.notify_one(),
+                }
+
                 if self.inner.records.data_path().is_some()
                     && let Err(error) = self.send_blob_report().await
                 {
                     tracing::debug!(error, "cannot report the node's blobs");
+                    // A new session asks for a report by itself.
+                    if self.inner.attachments.session().is_ok() {
+                        tokio::time::sleep(REPORT_RETRY_DELAY).await;
+                        self.inner.blobs_changed.notify_one();
+                    }
                 }
             }
         };
@@ -29,13 +42,15 @@ impl EngineMachine {
         let (mut client, session_id) = self.inner.attachments.session()?;
         let images = self.inner.engine.images().clone();
         // A download that ends between the two lists is in both.
-        let (arriving, stored) = blocking(move || (images.arriving_blobs(), images.stored_blobs())).await;
+        let (arriving, stored, held) =
+            blocking(move || (images.arriving_blobs(), images.stored_blobs(), images.held())).await;
         let arriving = arriving.into_iter().map(|(digest, blob, _)| ArrivingBlob {
             digest: digest.to_string(),
             source: blob.source.unwrap_or_default(),
         });
         let complete = stored.map_err(|error| error.to_string())?.iter().map(ToString::to_string).collect();
-        ask(client.report_blobs(ReportBlobsRequest { session_id, complete, arriving: arriving.collect() }))
+        let images = serde_json::to_vec(&held).map_err(|error| error.to_string())?;
+        ask(client.report_blobs(ReportBlobsRequest { session_id, complete, arriving: arriving.collect(), images }))
             .await
             .map(drop)
     }

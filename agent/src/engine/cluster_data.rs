@@ -96,10 +96,12 @@ impl EngineMachine {
         })
     }
 
-    /// Returns the resources that this node's last assignments use, and all volumes of projects.
+    /// Returns the resources that this node's last assignments use, all volumes of projects, and the images that it keeps.
     fn assigned_in_use(&self) -> ResourcesInUse {
+        let images = self.inner.engine.images().kept().keys().map(ToString::to_string).collect();
+        let mut in_use = ResourcesInUse { images, ..ResourcesInUse::default() };
+
         let known = self.inner.records.lock_state();
-        let mut in_use = ResourcesInUse::default();
         for volume in known.assigned.volumes.values() {
             in_use.volumes.extend(
                 volume.project.as_ref().map(|project| (volume.spec.name.clone(), format!("project {project}"))),

@@ -12,7 +12,7 @@ use std::{
 };
 
 use hoist_engine::{Container, ContainerListOptions};
-use hoist_image::{ContainerUse, ImageListFilter, ImageRemoveOptions, ImageSummary, Reference};
+use hoist_image::{ContainerUse, ImageListFilter, ImageRemoveOptions, ImageSummary, KeptAs, Reference};
 use hoist_proto::{
     clock::Timestamp,
     label,
@@ -82,8 +82,13 @@ impl EngineMachine {
                 if let Err(error) = self.collect_sent_images().await {
                     tracing::debug!(error, "cannot collect the images that clients have sent now");
                 }
+                self.collect_copies().await;
                 self.inner.engine.keep_disk_free().await;
-                self.inner.may_collect.notified().await;
+
+                // No event tells a node that the users of its copies are gone, as they run elsewhere.
+                while tokio::time::timeout(COLLECT_DELAY, self.inner.may_collect.notified()).await.is_err() {
+                    self.collect_copies().await;
+                }
             }
         };
         cancel.run_until_cancelled(work).await;
@@ -129,6 +134,39 @@ impl EngineMachine {
         };
         let path = self.inner.dir.join(RELEASES_FILE);
         blocking(move || identity::write(&path, &bytes)).await.map_err(|error| error.to_string())
+    }
+
+    async fn collect_copies(&self) {
+        if let Err(error) = self.release_unneeded_copies().await {
+            tracing::debug!(error, "cannot collect the copies of images now");
+        }
+    }
+
+    /// Stops keeping the images that the cluster no longer needs, and removes those that were only here as copies.
+    async fn release_unneeded_copies(&self) -> Result<(), String> {
+        let images = self.inner.engine.images();
+        let mut unneeded = images.kept();
+        if unneeded.is_empty() {
+            return Ok(());
+        }
+        let in_use = self.ask_in_use().await?;
+        unneeded.retain(|id, _| !in_use.images.contains(&id.to_string()));
+
+        for (id, kind) in unneeded {
+            let image = images.get(&id.to_string()).await;
+            let is_nameless = image.is_ok_and(|image| image.repo_tags.is_empty() && image.repo_digests.is_empty());
+            // A machine that has left its cluster may have the last copy, and may join again.
+            if kind == KeptAs::Copy && is_nameless && self.inner.records.data_path().is_some() {
+                let options = ImageRemoveOptions { used_by: self.image_users().await?, ..Default::default() };
+                // This fails as long as a container uses it.
+                if images.remove(&id.to_string(), options).await.is_err() {
+                    continue;
+                }
+                tracing::info!(image = %id, "removed the copy of an image that the cluster no longer needs");
+            }
+            images.stop_keeping(&id);
+        }
+        Ok(())
     }
 
     async fn collect_sent_images(&self) -> Result<(), String> {

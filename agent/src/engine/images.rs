@@ -1,17 +1,18 @@
-//! Fetches images from other nodes.
+//! Asks the leader which nodes have an image, or to have a manager fetch it.
 
-use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, io, path::PathBuf, time::Duration};
 
-use hoist_image::{ImagePeer, PullOptions, PullPolicy, Reference};
+use hoist_image::ImagePeer;
 use hoist_proto::{
     id::NodeId,
-    spec::{Mount, Task},
-    wire::{FindImageRequest, ManagerAddress},
+    spec::RelayError,
+    wire::{FindImageRequest, FindImageResponse, ManagerAddress, RelayImageRequest, RelayImageResponse},
 };
-use hoist_toolbox::chain;
+use tonic::Code;
 
-use super::EngineMachine;
+use super::{EngineMachine, cluster_data::ask};
 
+const ASK_AGAIN_DELAY: Duration = Duration::from_secs(1);
 /// Outlasts an election, or a new registration of this node.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,65 +36,70 @@ impl ImageNodes for NoImageNodes {
 }
 
 impl EngineMachine {
-    /// Fetches the images that a task mounts: those with the project's files from other nodes, the rest from registries.
-    pub(super) async fn fetch_mounted_images(&self, task: &Task) -> Result<(), String> {
-        let images = self.inner.engine.images();
-        for (name, image) in &task.spec.mount_images {
-            if images.get(name).await.is_ok() {
-                continue;
-            }
-            let reference: Reference = name.parse().map_err(|error| chain(&error))?;
-            let (id, peers) = (image.id.parse().ok(), self.image_peers(task).await);
-            let options = PullOptions { policy: PullPolicy::Never, id, peers, ..PullOptions::default() };
-            if images.pull(&reference, options, Arc::new(())).await.is_err() {
-                return Err("no node that can be reached has the project's mounted files; run hoist up again".into());
-            }
-        }
-        let container = &task.spec.container;
-        for name in container.mounts.iter().filter_map(Mount::image).filter(|_| task.project.is_some()) {
-            if images.get(name).await.is_err() {
-                let reference: Reference = name.parse().map_err(|error| chain(&error))?;
-                let options = PullOptions { policy: container.pull, ..PullOptions::default() };
-                let pulled = self.inner.engine.pull_for_task(&reference, options, Arc::new(())).await;
-                pulled.map_err(|error| format!("cannot fetch the mounted image {name}: {}", chain(&error)))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the nodes that have a task's image, according to the manager.
-    pub(super) async fn image_peers(&self, task: &Task) -> Vec<ImagePeer> {
+    /// Returns what the leader knows about a task's image. With `needs_answer`, waits as long as there is no leader.
+    pub(super) async fn find_image(&self, request: FindImageRequest, needs_answer: bool) -> FindImageResponse {
         if self.inner.records.data_path().is_none() {
-            return Vec::new();
+            return FindImageResponse::default();
         }
-        let Ok(Some(nodes)) = tokio::time::timeout(HOLDERS_TIMEOUT, self.ask_for_holders(task)).await else {
-            tracing::warn!(task = task.name, "no manager has said which nodes have the task's image");
-            return Vec::new();
-        };
 
-        let mut peers = Vec::new();
-        for node in nodes {
-            let Ok(id) = node.node_id.parse::<NodeId>() else { continue };
-            match self.inner.image_nodes.socket(&id, &node.address) {
-                Ok(socket) => peers.push(ImagePeer { name: node.node_id, socket }),
-                Err(error) => tracing::warn!(%error, node = node.node_id, "cannot fetch images from the node"),
-            }
-        }
-        peers
+        let limit = if needs_answer { Duration::MAX } else { HOLDERS_TIMEOUT };
+        tokio::time::timeout(limit, self.ask_for_holders(&request)).await.unwrap_or_else(|_| {
+            tracing::warn!(task = request.task_id, "no manager has said which nodes have the task's image");
+            FindImageResponse::default()
+        })
     }
 
-    /// Asks in each session until a manager answers, because a gap between two must not look like a missing image.
-    async fn ask_for_holders(&self, task: &Task) -> Option<Vec<ManagerAddress>> {
+    /// Asks until a manager answers, because a gap between two sessions must not look like a missing image.
+    async fn ask_for_holders(&self, request: &FindImageRequest) -> FindImageResponse {
         let mut sessions = self.inner.attachments.watch_session();
         loop {
             let session = sessions.borrow_and_update().clone();
             if let Some((mut client, session_id)) = session {
-                match client.find_image(FindImageRequest { session_id, task_id: task.id.to_string() }).await {
-                    Ok(answer) => return Some(answer.into_inner().nodes),
-                    Err(error) => tracing::debug!("cannot ask which nodes have the image: {}", error.message()),
+                match ask(client.find_image(FindImageRequest { session_id, ..request.clone() })).await {
+                    Ok(answer) => return answer,
+                    Err(error) => tracing::debug!(error, "cannot ask which nodes have the image"),
                 }
             }
-            sessions.changed().await.ok()?;
+            let _ = tokio::time::timeout(ASK_AGAIN_DELAY, sessions.changed()).await;
         }
+    }
+
+    /// Makes a manager fetch a task's image. Asks again if the leader changes meanwhile.
+    pub(super) async fn relay_image(&self, request: RelayImageRequest) -> Result<RelayImageResponse, RelayError> {
+        let mut sessions = self.inner.attachments.watch_session();
+        loop {
+            let session = sessions.borrow_and_update().clone();
+            if let Some((mut client, session_id)) = session {
+                let answer = tokio::select! {
+                    answer = client.relay_image(RelayImageRequest { session_id, ..request.clone() }) => answer,
+                    Ok(()) = sessions.changed() => continue,
+                };
+                match answer.map_err(|status| (status.code(), status.message().to_owned())) {
+                    Ok(answer) => return Ok(answer.into_inner()),
+                    Err((Code::PermissionDenied, why)) => return Err(RelayError::Refused(why)),
+                    Err((Code::Aborted, why)) => return Err(RelayError::Unavailable(why)),
+                    Err((Code::Unimplemented, _)) => {
+                        return Err(RelayError::Unavailable("the leader runs an older version of Hoist".into()));
+                    }
+                    Err((_, error)) => tracing::debug!(error, "cannot ask a manager to fetch the image"),
+                }
+            }
+
+            if tokio::time::timeout(HOLDERS_TIMEOUT, sessions.changed()).await.is_err() {
+                return Err(RelayError::Unavailable("no manager of the cluster responds".into()));
+            }
+        }
+    }
+
+    pub(super) fn image_peers(&self, nodes: &[ManagerAddress]) -> Vec<ImagePeer> {
+        let mut peers = Vec::new();
+        for node in nodes {
+            let Ok(id) = node.node_id.parse::<NodeId>() else { continue };
+            match self.inner.image_nodes.socket(&id, &node.address) {
+                Ok(socket) => peers.push(ImagePeer { name: node.node_id.clone(), socket }),
+                Err(error) => tracing::warn!(%error, node = node.node_id, "cannot fetch images from the node"),
+            }
+        }
+        peers
     }
 }

@@ -11,8 +11,8 @@
 //!   volumes on to its successor. `deletion` asks the leader before any of it is deleted.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
 //! - `routes` completes the table of the proxy with what only this node knows.
-//! - `images` finds nodes that have an image, `blobs` those from which to read its layers, and `pull` reports the
-//!   progress of a pull.
+//! - `images` asks the leader about an image, `image_sources` chooses where it comes from, `blobs` finds the nodes from
+//!   which to read its layers, and `pull` reports the progress of a pull.
 //! - `secrets` restores secrets after a reboot, `cluster_data` exchanges information about volumes and images with the
 //!   managers, and `collect` removes the logs and images of old tasks.
 //! - `session_files` finds the containers of interactive sessions, which recovered managers may not know.
@@ -30,6 +30,7 @@ mod describe;
 mod device_usage;
 mod devices;
 mod drain;
+mod image_sources;
 mod images;
 mod labels;
 mod networks;

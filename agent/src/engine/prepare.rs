@@ -4,19 +4,16 @@
 use std::{net::IpAddr, sync::Arc};
 
 use hoist_engine::{EngineError, ErrorKind};
-use hoist_image::{ImageId, Platform, PullOptions, Reference};
+use hoist_image::{ImageId, Platform};
 use hoist_proto::{
     label,
-    spec::{
-        ContainerSpec, FileContent, FileMount, NetworkAddresses, NetworkAttachment, PullPolicy, RegistryAuth, Task,
-        TaskState,
-    },
+    spec::{ContainerSpec, FileContent, FileMount, NetworkAddresses, NetworkAttachment, PullPolicy, Task, TaskState},
 };
 use hoist_toolbox::chain;
 
 use super::{
-    EngineMachine, anonymous_volumes::take_over, devices, labels, pull::PullProgressReporter, resources::has_ipv6,
-    template::TemplateValues,
+    EngineMachine, anonymous_volumes::take_over, devices, image_sources::WantedImage, labels,
+    pull::PullProgressReporter, resources::has_ipv6, template::TemplateValues,
 };
 use crate::task::{Containers, PrepareError, PrepareRequest, TaskContainer};
 
@@ -47,7 +44,7 @@ impl EngineMachine {
             return Ok(self.watch(id, task));
         }
         let id = self.fetch(order).await?;
-        self.fetch_mounted_images(task).await.map_err(PrepareError::NoImage)?;
+        while_wanted(order, self.fetch_mounted_images(task)).await?.map_err(PrepareError::NoImage)?;
         order.check()?;
         let mut spec = task.spec.container.clone();
         spec.image = id.unwrap_or(spec.image);
@@ -166,32 +163,16 @@ impl EngineMachine {
             return Ok(Some(id.to_string()));
         }
         let is_new = there.is_none();
-        let reference: Reference = container.image.parse().map_err(|error| chain(&error))?;
         let platform: Option<Platform> =
             container.platform.as_deref().map(str::parse).transpose().map_err(|error| chain(&error))?;
-        let auth = task.spec.registry_auth.as_ref().and_then(RegistryAuth::login);
-        let peers = self.image_peers(task).await;
-        let options = PullOptions { platform, policy: container.pull, auth, id, peers };
-        let teller = PullProgressReporter::new(self.inner.progress.clone(), task.id.clone(), container.image.clone());
-        let mut wishes = order.wanted.clone();
-        let unwanted = async move {
-            loop {
-                if wishes.changed().await.is_err() || wishes.borrow().desired > TaskState::Running {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            pulled = self.inner.engine.pull_for_task(&reference, options, Arc::new(teller)) => match pulled {
-                Ok(image) => {
-                    self.note_release(task, &image.id.to_string(), is_new);
-                    // A copy from another node has a manifest of its own, so a name with a digest may not find it.
-                    Ok(images.get(&container.image).await.is_err().then(|| image.id.to_string()))
-                }
-                Err(error) => Err(PrepareError::NoImage(chain(&error))),
-            },
-            () = unwanted => Err(PrepareError::Unwanted),
-        }
+        let reporter = PullProgressReporter::new(self.inner.progress.clone(), task.id.clone(), container.image.clone());
+        let wanted = WantedImage { task, mounted: None, platform, progress: Arc::new(reporter) };
+
+        let fetched = while_wanted(order, self.fetch_image(wanted)).await?;
+        let image = fetched.map_err(|error| PrepareError::NoImage(chain(&error)))?;
+        self.note_release(task, &image.id.to_string(), is_new);
+        // A copy from another node has a manifest of its own, so a name with a digest may not find it.
+        Ok(images.get(&container.image).await.is_err().then(|| image.id.to_string()))
     }
 
     /// Restores the secrets of a task's container after a reboot has erased them.
@@ -249,6 +230,16 @@ impl EngineMachine {
             file.content = FileContent::Inline(bytes);
         }
         Ok(())
+    }
+}
+
+/// Abandons work as soon as its task should no longer run.
+async fn while_wanted<T>(order: &PrepareRequest, work: impl Future<Output = T>) -> Result<T, PrepareError> {
+    let mut wanted = order.wanted.clone();
+    tokio::select! {
+        biased;
+        done = work => Ok(done),
+        _ = wanted.wait_for(|task| task.desired > TaskState::Running) => Err(PrepareError::Unwanted),
     }
 }
 

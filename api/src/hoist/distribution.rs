@@ -12,8 +12,8 @@ use axum::{
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use hoist_image::{ArrivingBlob, PullOptions, PullPolicy, Reference};
 use hoist_proto::spec::{
-    Constraint, ImageDelivery, ImageDistribution, ImageFetch, LayerTransfer, Node, RegistryAuth, TaskImage, TaskState,
-    VolumeStepError,
+    Constraint, ImageDelivery, ImageDistribution, ImageFetch, LayerTransfer, Node, RegistryAuth, RelayImage, TaskImage,
+    TaskState, VolumeStepError,
 };
 
 use super::node_call::{NodeCall, call_node};
@@ -32,7 +32,7 @@ fn invalid(error: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(error.to_string())
 }
 
-fn pull_options(platform: Option<&str>, auth: Option<&RegistryAuth>) -> Result<PullOptions, ApiError> {
+pub(super) fn pull_options(platform: Option<&str>, auth: Option<&RegistryAuth>) -> Result<PullOptions, ApiError> {
     let platform = platform.map(str::parse).transpose().map_err(invalid)?;
     Ok(PullOptions { platform, auth: auth.and_then(RegistryAuth::login), ..PullOptions::default() })
 }
@@ -47,6 +47,8 @@ pub async fn fetch(
     if let Some((image, address)) = &request.exact {
         options.id = Some(image.id.parse().map_err(invalid)?);
         options.peers.extend(state.member.image_peer(&image.node, address));
+        // The registry may have another image of this name.
+        options.policy = PullPolicy::Never;
     }
     let images = state.engine.images();
     if request.is_requested {
@@ -62,7 +64,9 @@ pub async fn fetch(
     if !state.engine.keep_disk_free().await {
         return Err(ApiError::unavailable("the disk has no room for an image that is not needed yet"));
     }
-    options.policy = PullPolicy::Missing;
+    if request.exact.is_none() {
+        options.policy = PullPolicy::Missing;
+    }
     Ok(Json(state.engine.pull_for_task(&reference, options, Arc::new(())).await?.id.to_string()))
 }
 
@@ -79,22 +83,41 @@ impl NodeCall for ImageFetch {
     }
 }
 
-/// Makes any node fetch an image.
+/// Makes any node fetch an image, through a manager if it cannot pull it.
 ///
 /// # Errors
 /// Returns the reason for users.
 #[hoist_toolbox::boxed]
 pub async fn fetch_on(state: &ApiState, node: &Node, request: ImageFetch) -> Result<(), String> {
-    match call_node(state, node, request).await {
-        Ok(_) => Ok(()),
-        Err(VolumeStepError::Refused { why, .. } | VolumeStepError::NoAnswer { why, .. }) => Err(why),
-    }
+    let why = match call_node(state, node, request.clone()).await {
+        Ok(_) => return Ok(()),
+        Err(VolumeStepError::Refused { why, .. }) if request.exact.is_none() => why,
+        Err(VolumeStepError::Refused { why, .. } | VolumeStepError::NoAnswer { why, .. }) => return Err(why),
+    };
+
+    let own_platform = format!("{}/{}", node.description.os, node.description.architecture);
+    let relay = RelayImage {
+        image: request.image.clone(),
+        platform: request.platform.clone().or(Some(own_platform)),
+        auth: request.auth.clone(),
+        has_fallback: true,
+    };
+    let Some(control) = state.member.control() else { return Err(why) };
+    let Ok(image) = control.relay_image(&node.id, &relay).await else { return Err(why) };
+
+    let request = ImageFetch { exact: Some(with_address(state, image)), ..request };
+    call_node(state, node, request).await.map(drop).map_err(|_| why)
 }
 
-/// Adds to an image the address of the node that has it.
+/// Adds to an image the address of a node that has it, which need not be the one that has provided it.
 pub fn with_address(state: &ApiState, image: TaskImage) -> (TaskImage, String) {
-    let node = state.member.control().and_then(|control| control.node(image.node.as_str()).ok());
-    (image, node.map(|node| node.address).unwrap_or_default())
+    let Some(control) = state.member.control() else { return (image, String::new()) };
+    if let Some((node, address)) = control.image_sources(&image.id).into_iter().next() {
+        return (TaskImage { node, ..image }, address);
+    }
+
+    let address = control.node(image.node.as_str()).map(|node| node.address).unwrap_or_default();
+    (image, address)
 }
 
 /// `POST /hoist/v1/images/distribute`: makes nodes fetch an image, with a line for each that has finished.

@@ -42,8 +42,24 @@ pub async fn submit(
     NullPreservingBody(mut request): NullPreservingBody<JobRequest>,
 ) -> Result<(StatusCode, Json<SubmittedJob>), ApiError> {
     with_image(&state, &peer, &headers, &mut request.spec).await?;
+    let copies = image_copies(&state, &request.spec);
     let submitted = state.control()?.submit(peer.caller(), request).await?;
+    copies.await;
     Ok((StatusCode::CREATED, Json(submitted)))
+}
+
+/// Returns the wait for the copies of a job's image, for when the job is stored.
+pub(super) fn image_copies(state: &ApiState, spec: &JobSpec) -> impl Future<Output = ()> + use<> {
+    let control = state.member.control();
+    let name = spec.container.image.clone();
+    let image = spec.image.clone();
+
+    async move {
+        if let Some(control) = control {
+            // The queue's users cannot remedy a shortage; notifications report it to the administrators.
+            control.wait_for_image_copies(&name, image.as_ref()).await;
+        }
+    }
 }
 
 /// Adds the information that the job's nodes need to pull its image.
@@ -109,7 +125,10 @@ pub async fn add_cron(
     NullPreservingBody(mut spec): NullPreservingBody<CronSpec>,
 ) -> Result<(StatusCode, Json<String>), ApiError> {
     with_image(&state, &peer, &headers, &mut spec.request.spec).await?;
-    Ok((StatusCode::CREATED, Json(state.control()?.add_cron(peer.caller(), spec).await?)))
+    let copies = image_copies(&state, &spec.request.spec);
+    let name = state.control()?.add_cron(peer.caller(), spec).await?;
+    copies.await;
+    Ok((StatusCode::CREATED, Json(name)))
 }
 
 /// `DELETE /hoist/v1/crons/{name}`.

@@ -7,7 +7,7 @@
 //! - [`dashboard`]: turns the dashboard on and off.
 //! - [`data`]: where the data of services is, and the order to give it up. [`deleted_volumes`]: the trash.
 //! - [`devices`]: the devices, their activity and their holders; sets devices aside.
-//! - [`distribution`]: brings images to nodes before tasks need them.
+//! - [`distribution`]: brings images to nodes before tasks need them. [`image_copies`]: those that a node holds for others.
 //! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
 //! - [`logs`]: finds lines in the logs of containers.
 //! - [`network`]: problems on this machine that keep containers from the network.
@@ -34,6 +34,7 @@ pub mod deleted_volumes;
 pub mod devices;
 pub mod distribution;
 pub mod exec;
+pub mod image_copies;
 pub mod input_meter;
 pub mod job_images;
 pub mod jobs;

@@ -31,7 +31,9 @@ pub async fn create(
     request.spec.session.get_or_insert_default();
     with_image(&state, &peer, &headers, &mut request.spec).await?;
     let (control, caller, name) = (state.control()?, peer.caller(), request.spec.name.clone());
+    let copies = super::jobs::image_copies(&state, &request.spec);
     control.submit(caller.clone(), request).await?;
+    copies.await;
     Ok((StatusCode::CREATED, Json(control.session(&caller, &name)?)))
 }
 

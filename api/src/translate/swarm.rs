@@ -57,6 +57,7 @@ fn cluster_spec(cluster: &Cluster) -> dto::SwarmSpec {
         labels: Some(spec.labels.clone()),
         orchestration: Some(dto::SwarmOrchestrationConfig {
             task_history_retention_limit: Some(cluster.task_history_limit.into()),
+            image_copies: spec.image_copies,
         }),
         raft: Some(dto::SwarmRaftConfig {
             snapshot_interval: Some(spec.snapshot_interval.unwrap_or(SNAPSHOT_INTERVAL)),
@@ -103,6 +104,12 @@ pub fn set(record: &mut Cluster, spec: &dto::SwarmSpec) -> Result<(), ApiError> 
     if let Some(limit) = spec.orchestration.as_ref().and_then(|one| one.task_history_retention_limit) {
         // Docker's -1 means no limit.
         record.task_history_limit = u32::try_from(limit).unwrap_or(u32::MAX);
+    }
+    if let Some(copies) = spec.orchestration.as_ref().and_then(|one| one.image_copies) {
+        if copies == 0 {
+            return refuse("invalid number of image copies 0: expected 1 or more");
+        }
+        record.spec.image_copies = Some(copies);
     }
     if let Some(raft) = &spec.raft {
         for (set, only, name) in

@@ -7,6 +7,7 @@
 mod backups;
 mod delivery;
 mod format;
+mod images;
 mod jobs;
 mod nodes;
 mod routes;
@@ -69,6 +70,7 @@ async fn announce(leader: &Leader, conditions: &Mutex<nodes::Conditions>) {
         });
         if leader.view(|tables| tables.automation().is_some_and(|automation| has_channels(automation))) {
             routes::find(&leader.control.routes(), now, &mut findings);
+            images::find(&leader.control.missing_image_copies(), now, &mut findings);
             backups::find(leader.control.backup_statuses(), now, &mut findings);
         }
         first_seen.retain(|key, _| findings.problems.contains_key(key));

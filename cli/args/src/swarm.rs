@@ -88,6 +88,9 @@ pub struct SwarmSettingsFlags {
     /// External certificate authority; not supported
     #[arg(long, value_name = "SPEC")]
     pub external_ca: Vec<String>,
+    /// Number of nodes that keep each needed image that no registry has [default: 2]
+    #[arg(long, value_name = "N")]
+    pub image_copies: Option<u32>,
     /// Number of old Raft snapshots to keep; only 0 is supported
     #[arg(long, value_name = "N")]
     pub max_snapshots: Option<u64>,

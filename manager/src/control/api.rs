@@ -7,8 +7,8 @@ use hoist_store::Store;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{ImageSource, backups::BackupBoard};
-use crate::{ProgressBroadcaster, deletion_orders::DeletionOrders, routes::RouteHub};
+use super::{ImageSource, backups::BackupBoard, image_keeper::CopyBoard};
+use crate::{ProgressBroadcaster, deletion_orders::DeletionOrders, image_copies::SharedCatalog, routes::RouteHub};
 
 /// The progress of a request, line by line; the last line is [`ProjectEvent::Done`] or [`ProjectEvent::Error`].
 pub type EventStream = ReceiverStream<ProjectEvent>;
@@ -29,6 +29,8 @@ pub(crate) struct ControlApiInner {
     pub(crate) routes: RouteHub,
     pub(crate) deletions: DeletionOrders,
     pub(super) backups: BackupBoard,
+    pub(crate) catalog: SharedCatalog,
+    pub(super) image_copies: CopyBoard,
     pub(super) starts: super::operations::RunningStarts,
     /// This machine's node.
     pub(crate) node: NodeId,
@@ -59,6 +61,8 @@ impl ControlApi {
             routes: RouteHub::default(),
             deletions: DeletionOrders::default(),
             backups: BackupBoard::default(),
+            catalog: SharedCatalog::default(),
+            image_copies: CopyBoard::default(),
             starts: Default::default(),
             node,
             images,

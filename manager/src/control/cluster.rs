@@ -6,13 +6,14 @@ use hoist_link::CertificateSubject;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
+    protocol::Protocol,
     spec::{Cluster, ClusterSpec, Node, NodeState, RaftMember, Role, Task, TaskState},
     wire::Certificate,
 };
 use hoist_store::{StoreError, Tx};
 
 use super::{ControlApi, ControlError};
-use crate::{ca, jobs::recovered_sessions};
+use crate::{ca, jobs::recovered_sessions, protocol_version};
 
 /// The tokens with which nodes can join.
 #[derive(Debug, Clone)]
@@ -198,7 +199,12 @@ impl ControlApi {
                 if version.is_some_and(|version| version != cluster.meta.version) {
                     return Err(ControlError::Conflict("update out of sequence".into()));
                 }
+                let image_copies = cluster.spec.image_copies;
                 change(&mut cluster, tx.now())?;
+                if cluster.spec.image_copies != image_copies {
+                    protocol_version::require(tx, Protocol::IMAGE_COPIES, "--image-copies")
+                        .map_err(ControlError::Precondition)?;
+                }
                 check(&cluster.spec)?;
                 tx.put(cluster.clone())?;
                 Ok(cluster)

@@ -18,6 +18,9 @@ mod devices;
 mod error;
 mod file_versions;
 mod files;
+mod image_keeper;
+mod image_queries;
+mod image_waits;
 mod jobs;
 mod limits;
 mod mover;
@@ -43,6 +46,8 @@ pub use cluster::{ClusterJoinTokens, OpenedCluster};
 pub use counts::RecordCounts;
 pub use error::ControlError;
 pub use files::{FileChange, StoredFile};
+pub use image_keeper::CopyShortage;
+pub use image_queries::ImageInUse;
 pub use sessions::{SessionStep, StartingSession};
 
 pub use limits::MAX_CLUSTER_TASKS;

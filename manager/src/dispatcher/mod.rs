@@ -15,6 +15,7 @@ mod router;
 mod session;
 mod session_message;
 mod status;
+mod task_images;
 mod topology;
 mod withdrawal;
 
@@ -36,10 +37,11 @@ use hoist_proto::{
         FindBlobRequest, FindBlobResponse, FindImageRequest, FindImageResponse, FindNetworkRequest,
         FindNetworkResponse, FindSuccessorRequest, FindSuccessorResponse, FindVolumeRequest, FindVolumeResponse,
         HeartbeatRequest, HeartbeatResponse, KeepAttachmentsRequest, KeepAttachmentsResponse, ListInUseRequest,
-        ListInUseResponse, ProgressReport, ProgressSummary, ReportBlobsRequest, ReportBlobsResponse,
-        ReportClaimsRequest, ReportClaimsResponse, ReportInventoryRequest, ReportInventoryResponse, ReportProxyRequest,
-        ReportProxyResponse, RoutesMessage, SessionMessage, SessionRequest, UpdateTaskStatusRequest,
-        UpdateTaskStatusResponse, WaitForWithdrawalRequest, WaitForWithdrawalResponse, WatchRoutesRequest,
+        ListInUseResponse, ProgressReport, ProgressSummary, RelayImageRequest, RelayImageResponse, ReportBlobsRequest,
+        ReportBlobsResponse, ReportClaimsRequest, ReportClaimsResponse, ReportInventoryRequest,
+        ReportInventoryResponse, ReportProxyRequest, ReportProxyResponse, RoutesMessage, SessionMessage,
+        SessionRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse, WaitForWithdrawalRequest,
+        WaitForWithdrawalResponse, WatchRoutesRequest,
         dispatcher_server::{self, DispatcherServer},
     },
 };
@@ -60,6 +62,7 @@ use crate::{
 };
 use registration::NodeRegistration;
 use session::AgentSession;
+pub(crate) use task_images::ClusterImages;
 
 /// A node that misses this many heartbeats is down.
 const MAX_MISSED_HEARTBEATS: u32 = 3;
@@ -89,6 +92,7 @@ pub(crate) struct DispatcherInner {
     deletions: DeletionOrders,
     uses: DeviceUsageTracker,
     blobs: Mutex<blobs::BlobLocations>,
+    images: ClusterImages,
     sessions: Mutex<BTreeMap<SessionId, AgentSession>>,
     /// What the nodes have reported last to this leader.
     disk_ages: Mutex<BTreeMap<NodeId, u64>>,
@@ -117,6 +121,7 @@ impl Dispatcher {
         progress: ProgressBroadcaster,
         routes: RouteHub,
         deletions: DeletionOrders,
+        images: ClusterImages,
         leadership: Leadership,
         callers: CallerPolicy,
     ) -> Self {
@@ -130,6 +135,7 @@ impl Dispatcher {
                 deletions,
                 uses: DeviceUsageTracker::default(),
                 blobs: Mutex::default(),
+                images,
                 sessions,
                 disk_ages: Mutex::default(),
                 returned: Mutex::default(),
@@ -201,6 +207,9 @@ impl Dispatcher {
     pub(crate) async fn route(&self, cancel: CancellationToken) {
         let DispatcherInner { store, router, routes, .. } = &*self.inner;
         tokio::join!(router.run(store.clone(), cancel.clone()), routes.run(store, cancel));
+
+        // By the next term, the reports of nodes that are down by then would be outdated.
+        self.inner.images.catalog.lock().retain(|_| false);
     }
 
     /// Returns the gRPC service, for use on any transport.
@@ -396,9 +405,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
 
     async fn find_image(&self, request: Request<FindImageRequest>) -> GrpcResult<FindImageResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
-        let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
-        let nodes = self.inner.store.view(|tables| holders::nodes_with_image(tables, &self.blobs(), &task, &node));
-        Ok(Response::new(FindImageResponse { nodes }))
+        Ok(Response::new(self.inner.store.view(|tables| self.locate_image(tables, &node, request.get_ref()))))
+    }
+
+    async fn relay_image(&self, request: Request<RelayImageRequest>) -> GrpcResult<RelayImageResponse> {
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        self.relay(&node, request.into_inner()).await.map(Response::new)
     }
 
     async fn find_blob(&self, request: Request<FindBlobRequest>) -> GrpcResult<FindBlobResponse> {
@@ -413,6 +425,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
 
     async fn report_blobs(&self, request: Request<ReportBlobsRequest>) -> GrpcResult<ReportBlobsResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        self.note_images(&node, &request.get_ref().images);
         self.blobs().report(&node, request.into_inner());
         self.inner.store.view(|tables| self.blobs().retain(|node| tables.nodes().get(node).is_some()));
         Ok(Response::new(ReportBlobsResponse {}))
@@ -471,7 +484,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
 
     async fn list_in_use(&self, request: Request<ListInUseRequest>) -> GrpcResult<ListInUseResponse> {
         self.session_of(&request, &request.get_ref().session_id)?;
-        Ok(Response::new(ListInUseResponse { in_use: json(&self.inner.store.view(inventory::in_use)) }))
+        Ok(Response::new(ListInUseResponse { in_use: json(&self.in_use()) }))
     }
 
     async fn progress(&self, request: Request<Streaming<ProgressReport>>) -> GrpcResult<ProgressSummary> {

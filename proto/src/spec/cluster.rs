@@ -359,6 +359,9 @@ pub struct ClusterSpec {
     /// How many entries are kept behind a snapshot for managers that lag; `None` leaves that to the manager.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entries_for_slow_followers: Option<u64>,
+    /// How many nodes keep an image that no registry has; `None` means [`super::DEFAULT_IMAGE_COPIES`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_copies: Option<u32>,
 }
 
 impl Default for ClusterSpec {
@@ -374,6 +377,7 @@ impl Default for ClusterSpec {
             data_port: 4789,
             snapshot_interval: None,
             entries_for_slow_followers: None,
+            image_copies: None,
         }
     }
 }

@@ -28,6 +28,9 @@ pub struct Automation {
     pub outbox: Vec<OutgoingMessage>,
     /// The images that followed tags refer to, by the name of the service.
     pub images: BTreeMap<String, Vec<SeenImage>>,
+    /// The needed images that no registry has, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_images: BTreeMap<String, super::KeptImage>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme: Option<AcmeSettings>,
     /// The credentials of the account at the ACME authority.
@@ -64,6 +67,7 @@ impl Automation {
             announced: BTreeSet::new(),
             outbox: Vec::new(),
             images: BTreeMap::new(),
+            kept_images: BTreeMap::new(),
             acme: None,
             acme_account: None,
             local_authority: None,

@@ -197,6 +197,13 @@ mod tests {
         ) -> Result<Response<wire::FindImageResponse>, Status> {
             Err(Status::unimplemented("not here"))
         }
+
+        async fn relay_image(
+            &self,
+            _: Request<wire::RelayImageRequest>,
+        ) -> Result<Response<wire::RelayImageResponse>, Status> {
+            Err(Status::unimplemented("not here"))
+        }
     }
 
     #[tokio::test]

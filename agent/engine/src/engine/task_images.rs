@@ -25,6 +25,8 @@ impl Engine {
         let (images, name) = (self.images(), reference.clone().with_default_tag().familiar());
         let is_from_registry = options.id.is_none();
         let before = images.get(&options.id.as_ref().map_or(name.clone(), ToString::to_string)).await.ok();
+        // A copy without any name is not a user's.
+        let before = before.filter(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty());
         self.make_room(|| self.is_short_of_space()).await;
         let image = match images.pull(reference, options.clone(), progress.clone()).await {
             // The image needs more than the part that is kept free.

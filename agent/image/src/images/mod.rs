@@ -13,6 +13,7 @@ mod form;
 mod gather;
 mod index;
 mod instructions;
+mod kept;
 mod layers;
 mod load;
 mod lookup;
@@ -28,7 +29,7 @@ mod save;
 mod snapshots;
 mod types;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -48,6 +49,7 @@ pub use artifact::{CacheLocation, CacheManifest};
 pub use built::{BuildLayer, BuiltImageOptions, BuiltLayer, ImageLease, LayerArchive};
 pub use cached::CachedImage;
 pub use index::{IndexFormat, IndexImage};
+pub use kept::KeptAs;
 pub use peers::{PeerBlob, PeerManifest};
 pub use types::*;
 
@@ -172,10 +174,15 @@ impl ImageStore {
         self.inner.registries.check(domain, auth).await
     }
 
-    /// Replaces the mirrors of Docker Hub and the list of insecure registries.
+    /// Replaces the mirrors of Docker Hub, those of any registry, and the list of insecure registries.
     #[hoist_toolbox::boxed]
-    pub async fn set_registries(&self, mirrors: Vec<String>, insecure: Vec<String>) {
-        self.inner.registries.set(mirrors, insecure).await;
+    pub async fn set_registries(
+        &self,
+        mirrors: Vec<String>,
+        mirrors_by_registry: BTreeMap<String, Vec<String>>,
+        insecure: Vec<String>,
+    ) {
+        self.inner.registries.set(mirrors, mirrors_by_registry, insecure).await;
     }
 
     /// Returns all tags of a repository at its registry.

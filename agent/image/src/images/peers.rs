@@ -12,7 +12,7 @@ use futures_util::stream;
 use futures_util::stream::Stream;
 use hoist_oci::{AnyManifest, Digest, ImageId};
 
-use super::{Image, ImageStore};
+use super::{Image, ImageStore, PullNames};
 use crate::error::Error;
 use crate::reference::Reference;
 use crate::registry::{ArrivingBlob, BlobDirectory};
@@ -163,11 +163,16 @@ impl ImageStore {
     }
 
     /// Gives the image with this id a name and returns it, if it exists here.
-    pub(super) async fn tag_local_by_id(&self, id: &ImageId, reference: &Reference) -> Result<Option<Image>, Error> {
+    pub(super) async fn tag_local_by_id(
+        &self,
+        id: &ImageId,
+        reference: &Reference,
+        names: PullNames,
+    ) -> Result<Option<Image>, Error> {
         if !self.inner.state.view().images.contains_key(id) {
             return Ok(None);
         }
-        if reference.digest().is_none() {
+        if names.has_tag() && reference.digest().is_none() {
             self.tag(&id.to_string(), reference).await?;
         }
         self.image(&self.inner.state.view(), id).map(Some)

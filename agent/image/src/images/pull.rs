@@ -9,7 +9,7 @@ use hoist_toolbox::json;
 use super::layers::RequiredLayer;
 use super::lookup::find_name;
 use super::resolve::{ResolvedManifest, parse, wanted_tag};
-use super::{Image, ImageStore, PullOptions};
+use super::{Image, ImageStore, PullNames, PullOptions};
 use crate::error::Error;
 use crate::progress::{PullEvent, TransferProgress};
 use crate::reference::Reference;
@@ -34,12 +34,13 @@ impl ImageStore {
         }
 
         if let Some(id) = &options.id {
-            if let Some(image) = self.tag_local_by_id(id, &reference).await? {
+            if let Some(image) = self.tag_local_by_id(id, &reference, options.names).await? {
                 return Ok(image);
             }
-            match self.pull_from_peers(&reference, id, &options.peers, &progress).await {
+            match self.pull_from_peers(&reference, id, &options.peers, options.names, &progress).await {
                 Ok(Some(image)) => return Ok(image),
                 Ok(None) => {}
+                Err(error @ Error::DiskFull { .. }) => return Err(self.discard_after(error).await),
                 Err(error) => {
                     let error = hoist_toolbox::chain(&error);
                     tracing::info!(image = %reference.familiar(), %error, "cannot fetch the image from other nodes")
@@ -55,7 +56,7 @@ impl ImageStore {
         }
         let registries = &self.inner.registries;
         let repository = registries.repository_with_peers(&reference, options.auth, &options.peers, false).await?;
-        let repository = Arc::new(repository.reporting_to(&progress));
+        let repository = Arc::new(repository.reporting_to(&progress).with_fallback(options.has_fallback));
         let resolved = self.resolve(&repository, &reference, options.platform.as_ref()).await?;
         progress.report(PullEvent::Status {
             id: Some(reference.tag().map_or_else(|| resolved.top.digest.to_string(), str::to_owned)),
@@ -64,17 +65,12 @@ impl ImageStore {
         let id = resolved.manifest.config.digest.clone();
         let before = self.inner.state.view();
         let same = find_name(&before, &reference).is_some_and(|found| *found.id() == id);
-        let result = self.fetch_image(&repository, &reference, resolved, options.platform.as_ref(), &progress).await;
+        let result = self
+            .fetch_image(&repository, &reference, resolved, options.platform.as_ref(), options.names, &progress)
+            .await;
         let (id, top) = match result {
             Ok(done) => done,
-            Err(error) => {
-                if matches!(error, Error::DiskFull { .. }) {
-                    // The image does not fit on the disk, so remove the parts that were already fetched.
-                    self.collect().await?;
-                    self.collect_partials();
-                }
-                return Err(error);
-            }
+            Err(error) => return Err(self.discard_after(error).await),
         };
         self.sync_in_background();
         progress.report(PullEvent::line(format!("Digest: {top}")));
@@ -83,12 +79,24 @@ impl ImageStore {
         self.image(&self.inner.state.view(), &id)
     }
 
+    /// Removes the parts that were fetched of an image that does not fit on the disk. Returns the error to report.
+    pub(super) async fn discard_after(&self, error: Error) -> Error {
+        if error.is_disk_full() {
+            if let Err(other) = self.collect().await {
+                return other;
+            }
+            self.collect_partials();
+        }
+        error
+    }
+
     /// Pulls the image with exactly this ID from another node.
-    async fn pull_from_peers(
+    pub(super) async fn pull_from_peers(
         &self,
         reference: &Reference,
         id: &ImageId,
         peers: &[crate::ImagePeer],
+        names: PullNames,
         progress: &Arc<dyn TransferProgress>,
     ) -> Result<Option<Image>, Error> {
         if peers.is_empty() {
@@ -109,7 +117,7 @@ impl ImageStore {
         }
         progress.report(PullEvent::line(format!("Pulling {} from the cluster", reference.familiar())));
         let resolved = ResolvedManifest::image(document, *manifest);
-        let (id, _) = self.fetch_image(&repository, reference, resolved, None, progress).await?;
+        let (id, _) = self.fetch_image(&repository, reference, resolved, None, names, progress).await?;
         self.sync_in_background();
         self.image(&self.inner.state.view(), &id).map(Some)
     }
@@ -187,6 +195,7 @@ impl ImageStore {
         reference: &Reference,
         resolved: ResolvedManifest,
         platform: Option<&Platform>,
+        names: PullNames,
         progress: &Arc<dyn TransferProgress>,
     ) -> Result<(ImageId, Digest), Error> {
         let ResolvedManifest { top, manifest, document, listed } = resolved;
@@ -226,7 +235,8 @@ impl ImageStore {
                 index: Descriptor::new(kind, top.digest.clone(), top.bytes.len() as u64),
             }
         });
-        self.record(id.clone(), record, name.into_iter().chain([exact]), origin.as_ref()).await?;
+        let names = name.filter(|_| names.has_tag()).into_iter().chain(names.has_digest().then_some(exact));
+        self.record(id.clone(), record, names, origin.as_ref()).await?;
         drop((held.pins, documents));
         Ok((id, top.digest))
     }

@@ -23,11 +23,43 @@ pub struct PullOptions {
     pub id: Option<ImageId>,
     /// Other machines that may have the image; they are tried before the registry.
     pub peers: Vec<ImagePeer>,
+    pub names: PullNames,
+    /// The caller has another source, so a registry that fails or hangs is given up at once.
+    pub has_fallback: bool,
+}
+
+/// The names that a pull gives to an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PullNames {
+    TagAndDigest,
+    /// For an image that no registry has, as a digest would claim the opposite.
+    Tag,
+    /// For an image that is pulled for another machine, which must not change what a tag means here.
+    Digest,
+    None,
+}
+
+impl PullNames {
+    pub(super) fn has_tag(self) -> bool {
+        matches!(self, Self::TagAndDigest | Self::Tag)
+    }
+
+    pub(super) fn has_digest(self) -> bool {
+        matches!(self, Self::TagAndDigest | Self::Digest)
+    }
 }
 
 impl Default for PullOptions {
     fn default() -> Self {
-        Self { platform: None, auth: None, policy: PullPolicy::Always, id: None, peers: Vec::new() }
+        Self {
+            platform: None,
+            auth: None,
+            policy: PullPolicy::Always,
+            id: None,
+            peers: Vec::new(),
+            names: PullNames::TagAndDigest,
+            has_fallback: false,
+        }
     }
 }
 

@@ -28,7 +28,15 @@ pub(crate) fn server_error(
     body: &[u8],
     what: String,
 ) -> Error {
-    let message = error_text(body).unwrap_or_else(|| status.canonical_reason().unwrap_or("no reason given").to_owned());
+    let mut message =
+        error_text(body).unwrap_or_else(|| status.canonical_reason().unwrap_or("no reason given").to_owned());
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        if let Some(remaining) = headers.get("ratelimit-remaining").and_then(|value| value.to_str().ok()) {
+            message += &format!(" (ratelimit-remaining: {remaining:.100})");
+        }
+        message += &format!("; the limit may be higher after \"hoist login {}\"", endpoint.name);
+    }
+
     Error::Registry {
         registry: endpoint.name.clone(),
         status: status.as_u16(),

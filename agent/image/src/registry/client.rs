@@ -1,6 +1,6 @@
 //! Keeps the registries that are in use, and finds repositories there and at mirrors.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_proto::spec::RegistryCredentials;
@@ -11,13 +11,14 @@ use super::auth::Authenticator;
 use super::credentials::stored_credentials;
 use super::endpoint::RegistryEndpoint;
 use super::exchange::BlobExchange;
+use super::mirrors;
 use super::repository::Repository;
 use super::retry::RetryCounter;
 use super::scope;
 use super::site::{RegistrySession, RequestPurpose};
 use crate::error::Error;
 use crate::options::{ImagePeer, ImageStoreOptions};
-use crate::reference::{DEFAULT_DOMAIN, Reference};
+use crate::reference::Reference;
 
 /// All registries that were contacted; requests to the same one share its connections.
 pub(crate) struct RegistryPool {
@@ -62,12 +63,11 @@ impl RegistryPool {
         };
         let scopes = || vec![scope::repository(reference.path(), if push { "pull,push" } else { "pull" })];
         let mut sites = Vec::new();
-        if domain == DEFAULT_DOMAIN && !push {
-            for mirror in &options.mirrors {
-                let endpoint = self.endpoint(mirror, || RegistryEndpoint::for_mirror(mirror, &options)).await?;
-                // Mirrors must not receive the hub's credentials.
-                sites.push(RegistrySession::new(endpoint, Authenticator::new(None, scopes()), true));
-            }
+        for mirror in mirrors::of_registry(&options, domain).into_iter().filter(|_| !push) {
+            let endpoint = self.endpoint(mirror, || RegistryEndpoint::for_mirror(mirror, &options)).await?;
+            // A mirror must not receive the registry's credentials.
+            let login = mirrors::login(&options, &endpoint.name).await;
+            sites.push(RegistrySession::new(endpoint, Authenticator::new(login, scopes()), true));
         }
         let endpoint = self.endpoint_of(domain).await?;
         sites.push(RegistrySession::new(endpoint, Authenticator::new(auth, scopes()), false));
@@ -101,9 +101,19 @@ impl RegistryPool {
     }
 
     /// Replaces the mirrors and the insecure registries; operations that have begun are not affected.
-    pub(crate) async fn set(&self, mirrors: Vec<String>, insecure: Vec<String>) {
+    pub(crate) async fn set(
+        &self,
+        mirrors: Vec<String>,
+        mirrors_by_registry: BTreeMap<String, Vec<String>>,
+        insecure: Vec<String>,
+    ) {
         let mut endpoints = self.endpoints.lock().await;
-        let new = ImageStoreOptions { mirrors, insecure_registries: insecure, ..(*self.options()).clone() };
+        let new = ImageStoreOptions {
+            mirrors,
+            mirrors_by_registry,
+            insecure_registries: insecure,
+            ..(*self.options()).clone()
+        };
         *self.options.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         endpoints.clear();
     }

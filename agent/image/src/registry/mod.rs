@@ -14,6 +14,7 @@ mod download;
 mod endpoint;
 mod exchange;
 mod growing_file;
+mod mirrors;
 mod proxy;
 mod ranges;
 mod remote;

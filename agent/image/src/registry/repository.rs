@@ -1,13 +1,14 @@
 //! Reads the manifests and blobs of a repository from the first mirror or registry that has them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hoist_oci::{Descriptor, Digest, media_type};
 use http::{Method, StatusCode, header};
 use reqwest::{RequestBuilder, Response};
 
 use super::answer::verify;
-use super::endpoint::with_timeout;
+use super::endpoint::{TransportFailure, with_timeout};
 use super::exchange::BlobExchange;
 use super::retry::{EndpointHealth, RetryCounter, with_retries};
 use super::scope;
@@ -18,6 +19,9 @@ use crate::progress::{LayerPhase, PullEvent, TransferProgress, silent};
 use crate::reference::Reference;
 use crate::store::MAX_DOCUMENT_BYTES;
 
+/// How long a site may take for a manifest if the image has another source.
+const MANIFEST_TIMEOUT_WITH_FALLBACK: Duration = Duration::from_secs(8);
+
 /// A repository at its registry and at the registry's mirrors.
 pub(crate) struct Repository {
     reference: Reference,
@@ -26,6 +30,7 @@ pub(crate) struct Repository {
     options: Arc<ImageStoreOptions>,
     exchange: Arc<BlobExchange>,
     progress: Arc<dyn TransferProgress>,
+    has_fallback: bool,
 }
 
 /// A manifest or index exactly as the registry sent it, with a verified digest.
@@ -50,7 +55,7 @@ impl Repository {
         options: Arc<ImageStoreOptions>,
         exchange: Arc<BlobExchange>,
     ) -> Repository {
-        Repository { reference: reference.clone(), sites, options, exchange, progress: silent() }
+        Repository { reference: reference.clone(), sites, options, exchange, progress: silent(), has_fallback: false }
     }
 
     pub(super) fn options(&self) -> &ImageStoreOptions {
@@ -71,6 +76,28 @@ impl Repository {
     pub(crate) fn reporting_to(mut self, progress: &Arc<dyn TransferProgress>) -> Repository {
         self.progress = Arc::clone(progress);
         self
+    }
+
+    /// Chooses whether each site is asked for a manifest only once, and briefly.
+    pub(crate) fn with_fallback(self, has_fallback: bool) -> Repository {
+        Repository { has_fallback, ..self }
+    }
+
+    async fn with_manifest_retries<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, Error> {
+        if self.has_fallback { attempt().await } else { self.with_retries(self.progress_id(), attempt).await }
+    }
+
+    async fn with_manifest_timeout<T>(
+        &self,
+        site: &RegistrySession,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let limit = if self.has_fallback { MANIFEST_TIMEOUT_WITH_FALLBACK } else { Duration::MAX };
+        let answer = tokio::time::timeout(limit, request).await;
+        answer.unwrap_or_else(|_| Err(site.endpoint.transport_error(TransportFailure::Silent(limit))))
     }
 
     /// Requests read access to other repositories of the registry, so that blobs can be mounted from them.
@@ -156,10 +183,10 @@ impl Repository {
     /// Fetches a manifest or index by tag or digest.
     pub(crate) async fn manifest(&self, tag_or_digest: &str) -> Result<RawManifest, Error> {
         let path = self.path(&format!("manifests/{tag_or_digest}"));
-        self.with_retries(self.progress_id(), || async {
+        self.with_manifest_retries(|| async {
             let mut last = None;
             for site in self.sites() {
-                match self.manifest_at(site, &path, tag_or_digest).await {
+                match self.with_manifest_timeout(site, Box::pin(self.manifest_at(site, &path, tag_or_digest))).await {
                     Ok(document) => return Ok(document),
                     Err(error) => last = Some(self.record_site_failure(site, error)),
                 }
@@ -187,11 +214,11 @@ impl Repository {
         let path = self.path(&format!("manifests/{tag_or_digest}"));
         let accept = media_type::ACCEPTED_MANIFEST_TYPES.join(", ");
         let with = |request: RequestBuilder| request.header(header::ACCEPT, &accept);
-        self.with_retries(self.progress_id(), || async {
+        self.with_manifest_retries(|| async {
             let mut last = None;
             for site in self.sites() {
                 let call = RegistryRequest { with: &with, ..site.call(Method::HEAD, &path) };
-                match site.send(&call, self.progress()).await {
+                match self.with_manifest_timeout(site, Box::pin(site.send(&call, self.progress()))).await {
                     Ok(answer) if answer.status().is_success() => {
                         let (digest, media_type) = described(&answer);
                         return Ok(digest.map(|digest| (digest, media_type)));

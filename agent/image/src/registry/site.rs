@@ -12,6 +12,7 @@ use super::answer::{self, server_error};
 use super::auth::Authenticator;
 use super::challenge::{self, AuthChallenge};
 use super::endpoint::{RegistryEndpoint, same_origin, with_timeout};
+use super::mirrors;
 use crate::error::Error;
 use crate::progress::{PullEvent, TransferProgress};
 
@@ -89,7 +90,7 @@ impl RegistrySession {
         let (mut authenticated, mut moved) = (false, false);
         loop {
             let base = endpoint.base().await?;
-            let address = if call.to.starts_with('/') { format!("{base}{}", call.to) } else { call.to.to_owned() };
+            let address = if call.to.starts_with('/') { mirrors::join(&base, call.to) } else { call.to.to_owned() };
             let url = parse(&address, endpoint)?;
             // Registries may refer clients to storage on other servers, which must not receive the credentials.
             let own = same_origin(&url, &parse(&base, endpoint)?);

@@ -171,6 +171,8 @@ pub(crate) struct StateFile {
     writer: tokio::sync::Mutex<()>,
     /// Whether the file lacks recent changes.
     behind: AtomicBool,
+    /// Notified when images come, go or change.
+    pub images_changed: tokio::sync::Notify,
 }
 
 fn read_records(path: &Path) -> Result<Option<StoreRecords>, Error> {
@@ -238,6 +240,7 @@ impl StateFile {
             current: RwLock::new(Arc::new(state)),
             writer: tokio::sync::Mutex::new(()),
             behind: AtomicBool::new(is_from_copy),
+            images_changed: tokio::sync::Notify::new(),
         })
     }
 
@@ -282,7 +285,12 @@ impl StateFile {
                     self.behind.store(false, Ordering::Release);
                 }
             }
+
+            let has_other_images = state.images != self.view().images;
             *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
+            if has_other_images {
+                self.images_changed.notify_one();
+            }
         }
         Ok(())
     }

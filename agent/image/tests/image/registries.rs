@@ -367,6 +367,39 @@ async fn pull_handles_foreign_layers_duplicate_layers_and_warnings() {
     assert!(case.heard.said("tags go in May"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn mirror_of_any_registry_gets_only_its_own_login_and_is_skipped_when_it_fails() {
+    const REGISTRY_LOGIN: &str = "Basic cjpy";
+    const MIRROR_LOGIN: &str = "Basic bTpt";
+    let [registry, mirror] = [REGISTRY_LOGIN, MIRROR_LOGIN].map(|login| {
+        let server = MockRegistry::start();
+        let challenge = || MockResponse::new(401).with("www-authenticate", "Basic realm=\"test\"");
+        server.misbehave(move |request| (request.header("authorization") != login).then(challenge));
+        server
+    });
+    mirror.image("a:1", &[b"1"], no_change);
+    registry.image("a:2", &[b"2"], no_change);
+
+    let logins = tempfile::NamedTempFile::new().unwrap();
+    let stored = serde_json::json!({ "auths": { mirror.address(): { "username": "m", "password": "m" } } });
+    fs_err::write(logins.path(), stored.to_string()).unwrap();
+    let options = ImageStoreOptions {
+        mirrors_by_registry: [(registry.address(), vec![format!("http://{}", mirror.address())])].into(),
+        mirror_auth_file: Some(logins.path().to_owned()),
+        ..quick()
+    };
+    let store = TempImageStore::with(options).await;
+    let auth = hoist_image::RegistryCredentials { username: "r".into(), password: "r".into(), ..Default::default() };
+    let options = PullOptions { auth: Some(auth), ..PullOptions::default() };
+
+    store.images.pull(&registry.name("a:1"), options.clone(), Arc::new(())).await.unwrap();
+    assert!(registry.requests().is_empty());
+
+    mirror.misbehave(|_| Some(MockResponse::new(503)));
+    store.images.pull(&registry.name("a:2"), options, Arc::new(())).await.unwrap();
+    assert!(mirror.requests().iter().all(|request| ["", MIRROR_LOGIN].contains(&request.header("authorization"))));
+}
+
 /// This test must not contact Docker Hub: all requests except those to the mirrors go to a proxy that does not exist.
 #[tokio::test(flavor = "multi_thread")]
 async fn hanging_mirror_is_tried_only_once() {

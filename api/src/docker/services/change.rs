@@ -43,17 +43,21 @@ pub async fn create(
         Err(error) => return Err(explain(&state, error).await),
     };
     publish(&state, "create", id.as_str(), &name);
-    let warnings = warnings(&state, &id)?;
+    let warnings = warnings(&state, &id).await?;
     Ok((StatusCode::CREATED, Json(dto::ServiceCreateResponse { id: id.to_string(), warnings })))
 }
 
 /// Returns warnings about anything that keeps the service's tasks from starting, so that the user sees them
-/// immediately.
-fn warnings(state: &ApiState, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
+/// immediately. Waits for the copies of its image, which may be missing too.
+async fn warnings(state: &ApiState, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
     let control = state.control()?;
     let mut found: Vec<String> =
         control.missing_ingress_warning(id).into_iter().chain(control.unmet_devices(id)).collect();
-    found.extend(control.service(id.as_str()).iter().flat_map(|service| control.data_warnings(service)));
+    if let Ok(service) = control.service(id.as_str()) {
+        let task = &service.spec.task;
+        found.extend(control.data_warnings(&service));
+        found.extend(control.wait_for_image_copies(&task.container.image, task.image.as_ref()).await);
+    }
     Ok((!found.is_empty()).then_some(found))
 }
 
@@ -91,7 +95,7 @@ pub async fn update(
         return Err(explain(&state, error).await);
     }
     publish(&state, "update", there.id.as_str(), &there.spec.name);
-    Ok(Json(dto::ServiceUpdateResponse { warnings: warnings(&state, &there.id)? }))
+    Ok(Json(dto::ServiceUpdateResponse { warnings: warnings(&state, &there.id).await? }))
 }
 
 pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {

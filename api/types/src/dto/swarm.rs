@@ -73,6 +73,9 @@ pub struct SwarmSpec {
 pub struct SwarmOrchestrationConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_history_retention_limit: Option<i64>,
+    /// Hoist's own: how many nodes keep an image that no registry has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_copies: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -25,6 +25,7 @@ const MAX_CONCURRENT_DOWNLOADS: usize = 3;
 #[serde(default, rename_all = "kebab-case")]
 struct DaemonRegistryConfig {
     registry_mirrors: Vec<String>,
+    mirrors: std::collections::BTreeMap<String, Vec<String>>,
     insecure_registries: Vec<String>,
 }
 
@@ -65,6 +66,7 @@ impl RegistryConnection {
         let auth_file = registry.authfile.clone().or(own).or_else(|| docker.map(|path| path.join("config.json")));
         let options = ImageStoreOptions {
             mirrors: file.registry_mirrors,
+            mirrors_by_registry: file.mirrors,
             insecure_registries: file.insecure_registries,
             auth_file,
             ..ImageStoreOptions::default()

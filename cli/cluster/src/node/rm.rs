@@ -1,7 +1,7 @@
 //! `hoist node rm`
 
 use hoist_args::node::RmArgs;
-use hoist_cli_base::{CommandResult, Context, each::each};
+use hoist_cli_base::{CommandResult, Context, client::path_segment, each::each};
 use hoist_proto::spec::{DataKind, DataSummary, NodeData};
 
 use super::{data_on, path};
@@ -12,11 +12,23 @@ pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
     let force = args.force;
     each(cx, &args.nodes, |name| async move {
         let left = data_on(cx, name).await;
+let images = images_only_on(cx, name).await;
         cx.client.delete(path(name)).flag("force", force).done().await?;
+
         warn_of_loss(cx, name, &left);
+        for image in images {
+            cx.printer.warn(format!(
+                "node {name} has the only copy of image {image}, which the cluster needs: let it join again, or build or load the image and deploy again"
+            ));
+        }
         Ok(name.to_owned())
     })
     .await
+}
+
+/// Returns the needed images that only a node has. Older daemons do not know.
+async fn images_only_on(cx: &Context, node: &str) -> Vec<String> {
+    cx.client.get(format!("/hoist/v1/nodes/{}/images", path_segment(node))).read().await.unwrap_or_default()
 }
 
 fn warn_of_loss(cx: &Context, node: &str, left: &NodeData) {

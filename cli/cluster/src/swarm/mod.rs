@@ -56,6 +56,10 @@ pub fn set(spec: &mut SwarmSpec, settings: &SwarmSettingsFlags) -> Result<bool, 
         spec.orchestration.get_or_insert_default().task_history_retention_limit = Some(limit);
         changed = true;
     }
+    if let Some(copies) = settings.image_copies {
+        spec.orchestration.get_or_insert_default().image_copies = Some(copies);
+        changed = true;
+    }
     if let Some(autolock) = settings.autolock {
         spec.encryption_config.get_or_insert_default().auto_lock_managers = autolock;
         changed = true;

@@ -290,8 +290,15 @@ impl ControlApi {
         let made: BTreeSet<&str> = steps.filter_map(|step| step.service.as_deref()).collect();
         for service in &prepared.desired.services {
             let container = &service.spec.task.container;
+            // Further replicas in a cluster get the image of the others, so scaling does not depend on the registry.
+            let only_scales = prepared.options.no_recreate
+                && prepared.options.pull.is_none()
+                && self
+                    .inner
+                    .store
+                    .view(|tables| is_cluster(tables) && tables.services().named(&service.spec.name).is_some());
             let policy = match prepared.options.pull.unwrap_or(container.pull) {
-                PullPolicy::Always if prepared.local.contains(&container.image) => PullPolicy::Missing,
+                PullPolicy::Always if only_scales || prepared.local.contains(&container.image) => PullPolicy::Missing,
                 policy => policy,
             };
             let made = made.contains(service.key.as_str());

@@ -127,6 +127,8 @@ impl ControlApi {
             self.adopt_containers(name).await?;
         }
 
+        self.wait_for_project_copies(name, events).await;
+
         let notices = self.inner.store.view(|tables| data_notices::of_claims(tables, &services));
         for message in notices.difference(&old_notices).cloned() {
             let _ = events.send(ProjectEvent::Warning { message }).await;

@@ -156,6 +156,12 @@ fn bind(
     let id = known.images.get(&spec.task.container.image).filter(|id| id.starts_with("sha256:"));
     let many = planner.tables.cluster().is_some_and(|cluster| cluster.pki.is_some());
     spec.task.image = id.zip(known.node.clone()).filter(|_| many).map(|(id, node)| TaskImage { id: id.clone(), node });
+    if many && spec.task.image.is_none() {
+        // A leader that does not have the image must not make the service forget which one it runs.
+        let before = planner.tables.services().named(&spec.name).map(|there| &there.spec.task);
+        let same_name = before.filter(|before| before.container.image == spec.task.container.image);
+        spec.task.image = same_name.and_then(|before| before.image.clone());
+    }
     // In a cluster, all tasks of a release must have the same content, on whichever node they run.
     let source_node = known.node.clone().filter(|_| !many && !paths.is_empty());
     spec.task.file_sources = source_node.map(|node| Box::new(FileSources { node, paths }));

@@ -44,6 +44,10 @@ impl ControlApi {
             task.image = task.image.is_some().then_some(found);
             return Ok(());
         }
+        if task.image.as_ref().is_some_and(|image| self.is_cluster_only(image, &task.container.image)) {
+            return Err(format!("no node has its previous image {}, which is in no registry", task.container.image));
+        }
+
         let wanted = RequiredImage {
             image: &task.container.image,
             platform: task.container.platform.as_deref(),

@@ -132,11 +132,57 @@ pub struct FindImageRequest {
     pub session_id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub task_id: ::prost::alloc::string::String,
+    /// The name of an image that the task mounts; empty for the container's.
+    #[prost(string, tag = "3")]
+    pub mounted: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindImageResponse {
     #[prost(message, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<ManagerAddress>,
+    /// The id that the image has in the task's release, if that is known.
+    #[prost(string, tag = "2")]
+    pub release_id: ::prost::alloc::string::String,
+    /// No registry has that image.
+    #[prost(bool, tag = "3")]
+    pub is_cluster_only: bool,
+    /// The names of the other nodes that have that image, whether they are up or not.
+    #[prost(string, repeated, tag = "4")]
+    pub holder_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The images that nodes have pulled under this name, the latest first.
+    #[prost(message, repeated, tag = "5")]
+    pub pulled: ::prost::alloc::vec::Vec<PulledImage>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PulledImage {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub platform: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub nodes: ::prost::alloc::vec::Vec<ManagerAddress>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayImageRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub task_id: ::prost::alloc::string::String,
+    /// As in FindImageRequest.
+    #[prost(string, tag = "3")]
+    pub mounted: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub platform: ::prost::alloc::string::String,
+    /// The caller has another source, so a registry that fails is not asked again.
+    #[prost(bool, tag = "5")]
+    pub has_fallback: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayImageResponse {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub node: ::core::option::Option<ManagerAddress>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindBlobRequest {
@@ -174,6 +220,9 @@ pub struct ReportBlobsRequest {
     pub complete: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "3")]
     pub arriving: ::prost::alloc::vec::Vec<ArrivingBlob>,
+    /// JSON of a list of HeldImage. Empty from older agents.
+    #[prost(bytes = "vec", tag = "4")]
+    pub images: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArrivingBlob {
@@ -1018,6 +1067,31 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("hoist.v1.Dispatcher", "FindImage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes a manager fetch a task's image from a registry that the caller cannot reach. Returns when the manager has it.
+        pub async fn relay_image(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RelayImageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RelayImageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hoist.v1.Dispatcher/RelayImage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hoist.v1.Dispatcher", "RelayImage"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the node from which the caller should read a blob, and notes that the caller is downloading it.
         pub async fn find_blob(
             &mut self,
@@ -1342,6 +1416,14 @@ pub mod dispatcher_server {
             request: tonic::Request<super::FindImageRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FindImageResponse>,
+            tonic::Status,
+        >;
+        /// Makes a manager fetch a task's image from a registry that the caller cannot reach. Returns when the manager has it.
+        async fn relay_image(
+            &self,
+            request: tonic::Request<super::RelayImageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RelayImageResponse>,
             tonic::Status,
         >;
         /// Returns the node from which the caller should read a blob, and notes that the caller is downloading it.
@@ -2109,6 +2191,51 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FindImageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hoist.v1.Dispatcher/RelayImage" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelayImageSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::RelayImageRequest>
+                    for RelayImageSvc<T> {
+                        type Response = super::RelayImageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RelayImageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::relay_image(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelayImageSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
