@@ -232,6 +232,7 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/projects/{name}/create", || post(hoist::projects::create)),
     leader("/hoist/v1/projects/{name}/revisions", || get(hoist::projects::revisions)),
     leader("/hoist/v1/projects/{name}/rollback", || post(hoist::projects::rollback)),
+    leader("/hoist/v1/projects/{name}/rollback-plan", || get(hoist::projects::rollback_plan)),
     leader("/hoist/v1/projects/{name}/down", || post(hoist::projects::down)),
     leader("/hoist/v1/projects/{name}/stop", || post(hoist::projects::stop)),
     leader("/hoist/v1/projects/{name}/start", || post(hoist::projects::start)),

@@ -5,16 +5,27 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use hoist_image::{Digest, ImageStore, PullOptions, Reference};
 use hoist_manager::control::ControlError;
 use hoist_proto::{
-    clock::Timestamp,
+    clock::{Timestamp, is_within},
     cron::read_schedule,
     id::ServiceId,
-    spec::{FollowPolicy, RegistryAuth, SeenImage, SeenImageState, Service, ServiceLifecycle, UpdateState, VersionTag},
+    protocol::Protocol,
+    spec::{
+        FollowPolicy, RegistryAuth, RevisionOutcome, SeenImage, SeenImageState, Service, ServiceLifecycle, UpdateState,
+        VersionTag,
+    },
 };
 
 use crate::Leader;
 
-/// How often a service without a schedule is checked, and one whose check has failed.
+/// How often a service without a schedule is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// The pause after a failed check. It doubles with each further failure, up to [`CHECK_INTERVAL`].
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long after its scheduled time a repeated check may still apply an image.
+const SCHEDULE_WINDOW: Duration = Duration::from_secs(3600);
+/// Services are checked one after the other, so a registry that hangs must not hold up the rest for ever.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
+const PULL_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 const TICK: Duration = Duration::from_secs(1);
 /// The newest tag may be too young while an earlier one is old enough, so several are watched.
 const MAX_WATCHED_TAGS: usize = 5;
@@ -31,13 +42,28 @@ enum FollowError {
     Platform(#[from] hoist_image::PlatformError),
     #[error(transparent)]
     Control(#[from] ControlError),
+    #[error("the registry did not finish within {} s", .0.as_secs())]
+    Timeout(Duration),
 }
 
 /// When a service is checked next, as long as its definition stays the same.
 struct NextCheck {
     policy: FollowPolicy,
     spec_hash: String,
+    login: Option<RegistryAuth>,
     at: Timestamp,
+    /// The number of checks in a row that have failed.
+    failures: u32,
+    /// The time of the schedule that is awaited, or whose check is being repeated.
+    scheduled: Timestamp,
+}
+
+impl NextCheck {
+    fn is_for(&self, service: &Service) -> bool {
+        service.spec.follow.as_deref() == Some(&self.policy)
+            && self.spec_hash == service.spec_hash
+            && self.login == service.spec.task.registry_auth
+    }
 }
 
 fn follows(service: &Service) -> bool {
@@ -51,34 +77,103 @@ pub(crate) async fn run(leader: &Leader) {
         let services: Vec<Arc<Service>> =
             leader.view(|tables| tables.services().iter().filter(|service| follows(service)).cloned().collect());
         next.retain(|id, _| services.iter().any(|service| service.id == *id));
-        for service in services.iter().filter(|service| !is_changing(service)) {
-            let Some(policy) = service.spec.follow.as_deref() else { continue };
-            let planned =
-                next.get(&service.id).filter(|next| next.policy == *policy && next.spec_hash == service.spec_hash);
-            if planned.is_some_and(|next| next.at > leader.now()) {
+        for id in services.iter().map(|service| &service.id) {
+            // The checks of other services may have taken a while.
+            let Some(service) = leader.view(|tables| tables.services().get(id).cloned()) else { continue };
+            let Some(policy) = service.spec.follow.as_deref().filter(|_| follows(&service)) else { continue };
+
+            let planned = next.get(id).filter(|next| next.is_for(&service));
+            if planned.is_some_and(|next| next.at > leader.now()) || is_changing(leader, &service) {
                 continue;
             }
-            // A check outside the schedule only starts the clocks of the images that it finds.
-            let may_act = planned.is_some() || policy.cron.is_none();
-            let check = ImageCheck { leader, service, policy, images: leader.state.engine.images() };
-            let ripens = check.run(may_act).await.unwrap_or_else(|error| {
-                let error = hoist_toolbox::chain(&error);
-                tracing::warn!(service = service.spec.name, error, "cannot follow the service's image");
-                None
-            });
-            let at = next_check(policy, leader.now(), ripens);
-            next.insert(
-                service.id.clone(),
-                NextCheck { policy: policy.clone(), spec_hash: service.spec_hash.clone(), at },
-            );
+
+            let following = check_service(leader, &service, policy, planned).await;
+            next.insert(id.clone(), following);
         }
         tokio::time::sleep(TICK).await;
     }
 }
 
-fn is_changing(service: &Service) -> bool {
+/// Checks one service, reports a lasting failure, and returns the next check.
+async fn check_service(
+    leader: &Leader,
+    service: &Service,
+    policy: &FollowPolicy,
+    planned: Option<&NextCheck>,
+) -> NextCheck {
+    // A check outside the schedule only starts the clocks of the images that it finds.
+    let is_due = |next: &&NextCheck| next.failures == 0 || is_within(next.scheduled, SCHEDULE_WINDOW, leader.now());
+    let due = planned.filter(is_due).map(|next| next.scheduled);
+    let check = ImageCheck { leader, service, policy, images: leader.state.engine.images() };
+    let result = check.run(due.is_some() || policy.cron.is_none()).await;
+
+    let regular = next_check(policy, leader.now(), result.as_ref().ok().copied().flatten());
+    let mut next = NextCheck {
+        policy: policy.clone(),
+        spec_hash: service.spec_hash.clone(),
+        login: service.spec.task.registry_auth.clone(),
+        at: regular,
+        failures: 0,
+        scheduled: regular,
+    };
+    let Err(error) = result else {
+        store_error(leader, service, None).await;
+        return next;
+    };
+
+    let error = hoist_toolbox::chain(&error);
+    tracing::warn!(service = service.spec.name, error, "cannot follow the service's image");
+    let earlier_failures = planned.map_or(0, |next| next.failures);
+    if earlier_failures > 0 {
+        store_error(leader, service, Some(&error)).await;
+    }
+
+    let delay = FIRST_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(CHECK_INTERVAL);
+    next.at = regular.min(leader.now() + delay);
+    next.failures = earlier_failures.saturating_add(1);
+    next.scheduled = due.filter(|_| next.at < regular).unwrap_or(regular);
+    next
+}
+
+/// Stores why a service cannot follow its image, or that it can, for the notifications of this leader and the next.
+async fn store_error(leader: &Leader, service: &Service, error: Option<&String>) {
+    if leader.view(|tables| tables.protocol()) < Protocol::SAFE_RELEASES {
+        return;
+    }
+
+    let obsolete: Vec<ServiceId> = leader.view(|tables| {
+        let failing = tables.automation().into_iter().flat_map(|automation| automation.follow_errors.keys());
+        failing.filter(|id| !tables.services().get(id).is_some_and(|other| follows(other))).cloned().collect()
+    });
+    let stored = leader.control.change_automation(|automation| {
+        for id in obsolete.iter().chain([&service.id]) {
+            automation.follow_errors.remove(id);
+        }
+        automation.follow_errors.extend(error.map(|error| (service.id.clone(), error.clone())));
+    });
+
+    if let Err(error) = stored.await {
+        tracing::warn!(service = service.spec.name, %error, "cannot store the result of the image's check");
+    }
+}
+
+/// Whether the service or its project is in the middle of a release, which has to get its own outcome.
+fn is_changing(leader: &Leader, service: &Service) -> bool {
     let state = service.update.as_ref().map(|update| update.state);
+    let project = service.spec.compose.as_ref().map_or("", |origin| &origin.project);
+    let newest = leader.view(|tables| tables.revisions_of(project).last().copied().cloned());
+
+    // A newer image may be what repairs a release that never finishes.
+    let recent = newest.filter(|revision| is_within(revision.meta.created, CHECK_INTERVAL, leader.now()));
     matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+        || recent.is_some_and(|revision| revision.outcome() == Some(RevisionOutcome::InProgress))
+}
+
+async fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, FollowError>>,
+) -> Result<T, FollowError> {
+    tokio::time::timeout(limit, work).await.unwrap_or(Err(FollowError::Timeout(limit)))
 }
 
 /// `ripens` is when the next image will be old enough.
@@ -100,7 +195,7 @@ struct ImageCheck<'a> {
 impl ImageCheck<'_> {
     /// Returns when the next image will be old enough.
     async fn run(&self, may_act: bool) -> Result<Option<Timestamp>, FollowError> {
-        let mut seen = self.look().await?;
+        let mut seen = with_timeout(LOOKUP_TIMEOUT, self.look()).await?;
         let now = self.leader.now();
         let ripens = |image: &SeenImage| image.first_seen.checked_add(self.policy.min_age).unwrap_or(Timestamp::MAX);
         let is_open = |image: &SeenImage| matches!(image.state, SeenImageState::Waiting | SeenImageState::Announced(_));
@@ -120,7 +215,7 @@ impl ImageCheck<'_> {
         });
         store.await?;
         if let Some(image) = chosen.filter(|_| self.policy.applies) {
-            self.apply(&image).await?;
+            with_timeout(PULL_TIMEOUT, self.apply(&image)).await?;
         }
         Ok(seen.iter().filter(|image| is_open(image)).map(ripens).filter(|at| *at > now).min())
     }
@@ -154,19 +249,30 @@ impl ImageCheck<'_> {
             let reference = present.repository().with_tag(&tag)?;
             let digest = self.images.remote_digest(&reference, options.auth.clone()).await?;
             let name = reference.familiar();
-            if let Some(image) = known.iter().find(|image| image.name == name && image.digest == digest.to_string()) {
+            let earlier = known.iter().find(|image| image.name == name && image.digest == digest.to_string());
+            if let Some(image) = earlier.filter(|image| !self.is_of_removed_service(image)) {
                 seen.push(image.clone());
                 continue;
             }
             let is_running = self.policy.tags.is_none() && self.runs(&reference, &digest, &options).await?;
             let state = if is_running { SeenImageState::Running } else { SeenImageState::Waiting };
-            seen.push(SeenImage { name, digest: digest.to_string(), first_seen: self.leader.now(), state });
+            let first_seen = earlier.filter(|_| !is_running).map_or(self.leader.now(), |image| image.first_seen);
+            seen.push(SeenImage { name, digest: digest.to_string(), first_seen, state });
         }
         // The outcome of the last update is still to be announced.
         let is_applied = |image: &SeenImage| matches!(image.state, SeenImageState::Applied(_)) && !seen.contains(image);
-        let applied = known.into_iter().find(is_applied);
+        let applied = known.into_iter().filter(|image| !self.is_of_removed_service(image)).find(is_applied);
         seen.extend(applied);
         Ok(seen)
+    }
+
+    /// Returns whether an image's state is that of an earlier service of this name, as after `down` and `up`.
+    fn is_of_removed_service(&self, image: &SeenImage) -> bool {
+        match image.state {
+            SeenImageState::Applied(at) => at < self.service.meta.created,
+            SeenImageState::Running => image.first_seen < self.service.meta.created,
+            SeenImageState::Waiting | SeenImageState::Announced(_) => false,
+        }
     }
 
     /// Returns whether the service already has the image with this digest.

@@ -25,7 +25,7 @@ use crate::{
     leader::Leadership,
     members, orchestrator,
     peers::{RaftPeers, RaftService},
-    protocol_version, queue, scheduler,
+    protocol_version, queue, revisions, scheduler,
 };
 
 const DEFAULT_TASK_HISTORY: u32 = 5;
@@ -312,6 +312,7 @@ impl LeaderLoopContext {
             "queue",
             queue::run(store.clone(), self.dispatcher.device_usage(), self.images.clone(), token.clone()),
         ));
+        loops.spawn(named("revisions' loop", revisions::run(store.clone(), token.clone())));
         loops.spawn(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));
         loops.spawn(named("protocol version loop", protocol_version::run(store.clone(), token.clone())));
         loops.spawn(named("root's rotation", ca::rotate::run(store.clone(), token.clone())));

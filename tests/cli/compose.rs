@@ -3,6 +3,7 @@
 mod as_docker;
 mod changes;
 mod files;
+mod history;
 mod images;
 mod life_cycle;
 mod other_tools;

@@ -43,6 +43,28 @@ fn a_service_takes_the_newest_matching_tag_once_it_is_old_enough() {
     assert_eq!(shop.m1(RELEASE).ok(), "1.27.1");
     shop.m1("compose rollback").ok();
     assert_eq!(shop.m1(RELEASE).ok(), "1.27.0");
+
+    // What was applied to a removed service does not count for its successor.
+    shop.m1("down").ok();
+    shop.up(&file).ok();
+    shop.wait_for("m1", RELEASE, "1.27.1");
+}
+
+#[test]
+fn a_registry_that_cannot_be_read_is_a_problem_until_a_check_succeeds() {
+    let (shop, registry) = LabRegistry::with_lab(1, 0);
+    let hook = Webhook::start(&shop);
+    shop.m1(&format!("notify add ops {}/ops --on update", hook.url)).ok();
+    shop.m1(&format!("tag busybox {REGISTRY}/web:1.0.0")).ok();
+
+    // The check is repeated although the schedule is far away.
+    shop.up(&following("1.0.0", "{tags: '~1.0', cron: '0 4 29 2 *'}")).ok();
+    let problem = "service shop_web cannot follow its image";
+    hook.wait_for("/ops", &[problem]);
+
+    registry.publish(&shop, "web:1.0.0", "good", 0);
+    shop.up(&following("1.0.0", "{tags: '~1.0'}")).ok();
+    hook.wait_for("/ops", &[problem, &format!("Resolved: {problem}")]);
 }
 
 #[test]
@@ -69,6 +91,9 @@ fn a_newer_image_is_announced_and_a_broken_one_is_rolled_back() {
     // A change of the policy causes a check at once.
     shop.up(&following("stable", "{action: apply, min_age: 1s}")).ok();
     shop.wait_for("m1", RELEASE, "repaired");
+
+    let history = shop.m1("compose history --format '{{.Cause}}: {{.Outcome}}'").ok();
+    assert!(history.contains("automatic update: rolled back\nup: worked\nautomatic update: "), "{history}");
 }
 
 /// A release named `broken` or `fragile` migrates its data and exits; the latter passes its check first.

@@ -9,6 +9,7 @@ mod backups;
 mod data;
 mod faults;
 mod gpu_lab;
+mod history;
 mod image_copies;
 mod image_distribution;
 mod images;

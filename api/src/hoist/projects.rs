@@ -17,7 +17,7 @@ use hoist_image::Reference;
 use hoist_manager::control::{ControlApi, ControlError, EventStream};
 use hoist_proto::spec::{
     DownOptions, Plan, ProjectDetail, ProjectEvent, ProjectSummary, RevisionSummary, RmOptions, RollbackOptions,
-    ScaleOptions, SentFiles, StartOptions, StopOptions, Task, TaskExplanation, UpRequest,
+    RollbackPlan, ScaleOptions, SentFiles, StartOptions, StopOptions, Task, TaskExplanation, UpRequest,
 };
 use hoist_store::{ProposeError, StoreError};
 
@@ -218,6 +218,15 @@ pub async fn revisions(
     Path(name): Path<String>,
 ) -> Result<Json<Vec<RevisionSummary>>, ApiError> {
     Ok(Json(state.control()?.revisions(&name)?))
+}
+
+/// `GET /hoist/v1/projects/{name}/rollback-plan`. This is not an option of `rollback`, which an older leader would ignore.
+pub async fn rollback_plan(
+    With(state): With<ApiState>,
+    Path(name): Path<String>,
+    query: QueryParams,
+) -> Result<Json<RollbackPlan>, ApiError> {
+    Ok(Json(state.control()?.rollback_plan(&name, query.number("revision")?).await?))
 }
 
 /// `POST /hoist/v1/projects/{name}/rollback`.

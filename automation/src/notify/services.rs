@@ -41,6 +41,13 @@ pub(super) fn find(tables: &Tables, automation: &Automation, now: Timestamp, fin
             let problem = (notice(Topic::Failed, state, detail, now), FAILURE_DELAY);
             findings.problems.insert(format!("service/{name}"), problem);
         }
+        if let Some(error) = automation.follow_errors.get(&service.id).filter(|_| service.spec.follow.is_some()) {
+            let image = &service.spec.task.container.image;
+            let detail =
+                format!("{image}: {error}; if the registry's login has expired, run \"hoist login\" and \"hoist up\"");
+            let problem = (notice(Topic::Update, "cannot follow its image", detail, now), SignedDuration::ZERO);
+            findings.problems.insert(format!("follow/{name}"), problem);
+        }
         let update = service.update.as_ref();
         match update.map(|update| (update.state, update.completed, update.message.clone())) {
             Some((UpdateState::Paused | UpdateState::RollbackPaused, _, why)) => {

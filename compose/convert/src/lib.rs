@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod commit;
 mod container;
 mod deploy;
 mod host_files;
@@ -37,6 +38,7 @@ use hoist_proto::{
 };
 use serde_json::Value;
 
+pub use commit::git_commit;
 pub use host_files::{HostFile, host_files, local_file_sources};
 pub use legacy::has_legacy_defaults;
 pub use local_files::{keep_files_executable, own_paths, project_inputs, read_files, read_secret_file};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use hoist_api::error::ApiError;
 use hoist_compose::{ConfigFile, LoadOptions, load_with, model::UsedVariables};
-use hoist_convert::{own_paths, project_inputs, read_files};
+use hoist_convert::{git_commit, own_paths, project_inputs, read_files};
 use hoist_proto::spec::{ProjectInputs, PullPolicy, ServiceMode, UpOptions, UpRequest};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
@@ -107,6 +107,7 @@ pub async fn request(
         files: read_files(&project).await,
         own_paths: own_paths(&project),
         inputs: Some(project_inputs(&project)),
+        commit: git_commit(&project).await,
         ..UpRequest::default()
     })
 }

@@ -10,7 +10,9 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_api::error::ApiError;
-use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, RevisionSummary, RollbackOptions, Service, Task, UpRequest};
+use hoist_proto::spec::{
+    Plan, PlanAction, ProjectEvent, RevisionOutcome, RevisionSummary, RollbackOptions, Service, Task, UpRequest,
+};
 use hoist_toolbox::json;
 
 use super::containers::FilteredListPage;
@@ -64,7 +66,7 @@ struct ProjectChangesPage {
 
 const CHANGE_COLUMNS: &[TableColumn] = &[column("Change", ""), column("Object", ""), column("Why", "")];
 const REVISION_COLUMNS: &[TableColumn] =
-    &[column("Revision", "short"), column("Changes", ""), column("Made", "wide short")];
+    &[column("Revision", "short"), column("Outcome", ""), column("Changes", ""), column("Made", "wide short")];
 
 pub async fn show(
     With(app): With<DashboardApp>,
@@ -226,14 +228,21 @@ pub async fn history(
     let row = |(place, revision): (usize, &RevisionSummary)| {
         let (number, path) =
             (revision.number, format!("/projects/{}/rollback?revision={}", url_encode(&name), revision.number));
+        let has_worked = matches!(revision.outcome, None | Some(RevisionOutcome::Worked));
+        let cause = match &revision.commit {
+            Some(commit) => format!("{}, commit {commit}", revision.cause),
+            None => revision.cause.clone(),
+        };
+
         TableRow {
             cells: vec![
                 number.to_string().into(),
-                TableCell::from(revision.changes.join(", ")).below(&revision.cause),
+                outcome_cell(revision),
+                TableCell::from(revision.most_detailed_changes().join(", ")).below(cause),
                 format!("{} ago", age(revision.created, now)).into(),
             ],
             buttons: Vec::from_iter((place > 0).then(|| ActionButton {
-                text: "Roll back",
+                text: if has_worked { "Roll back" } else { "Try again" },
                 to: format!("to revision {number}"),
                 path,
             })),
@@ -244,10 +253,22 @@ pub async fn history(
         DataTable { noun: "revision", columns: REVISION_COLUMNS, rows, empty: "There are no revisions." }.plain();
     let (title, about) = (
         format!("{name}: history"),
-        "A rollback restores the images and settings of a revision. Volumes and the project's files stay as they are.",
+        "A rollback restores the images, secrets and settings of a revision. Volumes, the project's files, and the users and certificates of routes stay as they are.",
     );
     let body = render(&FilteredListPage { title: &title, about, choices: Vec::new(), table });
     app.page(&session, &PageContent { title, menu: "/projects", body, ..PageContent::default() })
+}
+
+fn outcome_cell(revision: &RevisionSummary) -> TableCell {
+    let Some(outcome) = revision.outcome else { return TableCell::default() };
+    let tone = match outcome {
+        RevisionOutcome::Worked => StatusTone::Good,
+        RevisionOutcome::InProgress => StatusTone::Busy,
+        RevisionOutcome::Failed | RevisionOutcome::RolledBack => StatusTone::Bad,
+        RevisionOutcome::NotStarted | RevisionOutcome::Replaced => StatusTone::Idle,
+    };
+
+    TableCell::state(tone, outcome.to_string()).below(revision.reason.clone().unwrap_or_default())
 }
 
 #[derive(Template)]

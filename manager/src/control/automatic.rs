@@ -1,6 +1,6 @@
 //! The changes that services undergo without a request: a newer image, and another number of replicas.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use hoist_proto::{
     id::ServiceId,
@@ -33,13 +33,12 @@ impl ControlApi {
             let there = tx.services().get(&before.id).filter(|there| there.spec == before.spec).cloned();
             let there = there.ok_or_else(|| ControlError::OutOfSequence { name: before.spec.name.clone() })?;
             let project = there.spec.compose.as_ref().map(|origin| origin.project.as_str()).unwrap_or_default();
-            revisions::begin(tx, project)?;
+            let baseline = revisions::begin(tx, project)?;
             let mut service = (*there).clone();
             // Earlier releases left this set after `up --renew-anon-volumes`.
             service.spec.task.renew_anon_volumes = false;
             let mut previous = service.spec.clone();
-            let recorded = revisions::restorable(tx, project).find(|spec| spec_hash(spec) == there.spec_hash);
-            previous.task.image = previous.task.image.or_else(|| recorded?.task.image.clone());
+            previous.task.image = baseline.image_of(&there.spec.name);
             service.previous = Some(Box::new(previous));
             service.spec.update = Some(with_rollback(update_config(&there)));
             (service.spec.task.container.image, service.spec.task.image) = (name.to_owned(), Some(image.clone()));
@@ -49,7 +48,7 @@ impl ControlApi {
             service.update =
                 Some(UpdateStatus { state: UpdateState::Updating, started: now, completed: None, message });
             tx.put(service)?;
-            revisions::record(tx, project, "automatic update", &BTreeMap::new())?;
+            revisions::record(tx, baseline, &revisions::RevisionSource::new("automatic update"))?;
             change_automation(tx, |automation| {
                 let seen = automation.images.get_mut(&there.spec.name).into_iter().flatten();
                 seen.filter(|seen| seen.digest == digest).for_each(|seen| seen.state = SeenImageState::Applied(now));

@@ -23,6 +23,12 @@ pub(super) fn named<'a, T: StoredFile>(tables: &'a Tables, name: &str) -> Option
     tables.of::<T>().named(name).or_else(|| CurrentVersions::of(tables).by_name.remove(name))
 }
 
+/// Returns the current version of the project's file of which this record is one.
+pub(super) fn current<'a, T: StoredFile>(tables: &'a Tables, id: &T::Id) -> Option<&'a Arc<T>> {
+    let name = declared_name(&**tables.get::<T>(id)?)?;
+    CurrentVersions::of(tables).by_name.remove(name)
+}
+
 /// The current version of each of the projects' secrets or configs.
 pub(super) struct CurrentVersions<'a, T> {
     by_name: HashMap<&'a str, &'a Arc<T>>,

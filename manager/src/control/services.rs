@@ -22,7 +22,7 @@ use crate::{
     hash::spec_hash,
     networks::mesh,
     placement::{self, AffinityResolver, rebalance},
-    routes,
+    revisions, routes,
     tasks::displayed,
 };
 
@@ -159,7 +159,9 @@ impl ControlApi {
             let preview = store.update(|tx| plan(tx)).await?;
             self.check_data_of_successors(&[preview]).await?;
         }
-        store.update(|tx| put(tx, plan(tx)?)).await
+
+        let cause = if change == ServiceChange::Back { "service rollback" } else { "service update" };
+        store.update(|tx| put_with_revision(tx, plan(tx)?, cause)).await
     }
 
     /// Explains for each node whether it can take a task, and why the task prefers one node. `id` may also be
@@ -259,6 +261,16 @@ pub(crate) fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<Service
         }
         _ => Err(missing()),
     }
+}
+
+/// Writes a changed service. If that replaces tasks of a project, it becomes a part of the project's history.
+fn put_with_revision(tx: &mut Tx<'_>, service: Service, cause: &str) -> Result<(), ControlError> {
+    let replaces_tasks = tx.services().get(&service.id).is_some_and(|there| there.spec_hash != service.spec_hash);
+    let Some(origin) = service.spec.compose.as_ref().filter(|_| replaces_tasks) else { return put(tx, service) };
+
+    let baseline = revisions::begin(tx, &origin.project)?;
+    put(tx, service)?;
+    Ok(revisions::record(tx, baseline, &revisions::RevisionSource::new(cause))?)
 }
 
 fn put(tx: &mut Tx<'_>, service: Service) -> Result<(), ControlError> {

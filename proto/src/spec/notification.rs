@@ -31,6 +31,9 @@ pub struct Automation {
     /// The needed images that no registry has, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_images: BTreeMap<String, super::KeptImage>,
+    /// Why services keep failing to follow their tags.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub follow_errors: BTreeMap<ServiceId, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acme: Option<AcmeSettings>,
     /// The credentials of the account at the ACME authority.
@@ -68,6 +71,7 @@ impl Automation {
             outbox: Vec::new(),
             images: BTreeMap::new(),
             kept_images: BTreeMap::new(),
+            follow_errors: BTreeMap::new(),
             acme: None,
             acme_account: None,
             local_authority: None,

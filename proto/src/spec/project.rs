@@ -38,6 +38,9 @@ pub struct UpRequest {
     /// The inputs with which the client loaded the compose files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<super::ProjectInputs>,
+    /// The commit that is checked out in the project's directory, for its history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<super::GitCommit>,
     /// The manager that forwarded the request, which is where the images were built. Set by the receiver.
     #[serde(skip)]
     pub passed_by: Option<NodeId>,

@@ -1,12 +1,16 @@
 //! The revisions of a project, the files that it sends, and the rules by which its services change by themselves.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
 
 use jiff::Timestamp;
 pub use semver::VersionReq;
 use serde::{Deserialize, Serialize};
 
-use super::{Mount, MountKind, RecordMeta, ServiceSpec};
+use super::{Mount, MountKind, Plan, RecordMeta, Route, RouteTls, ServiceSpec};
 use crate::id::{NodeId, RevisionId, TaskId};
 
 /// The definitions that a project's services had after a change.
@@ -21,6 +25,90 @@ pub struct Revision {
     pub cause: String,
     pub changes: Vec<String>,
     pub services: Vec<ServiceSpec>,
+    /// `None` for a revision from before release 0.9, and for the state in which Hoist has found a project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status: Option<RevisionStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<GitCommit>,
+    /// A line for each setting that has changed, without values that may be secret.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differences: Vec<String>,
+}
+
+impl Revision {
+    pub fn outcome(&self) -> Option<RevisionOutcome> {
+        self.status.as_ref().map(|status| status.outcome)
+    }
+
+    /// Returns whether the revision has worked, or has no outcome that says otherwise.
+    pub fn is_good(&self) -> bool {
+        matches!(self.outcome(), None | Some(RevisionOutcome::Worked))
+    }
+}
+
+/// What has become of a revision.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RevisionStatus {
+    pub outcome: RevisionOutcome,
+    /// Why it has failed or was rolled back.
+    pub reason: Option<String>,
+    /// When it got this outcome.
+    pub since: Timestamp,
+    /// Whether the outcome can no longer change.
+    pub is_final: bool,
+    /// The names of the services that decide the outcome.
+    pub watched: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RevisionOutcome {
+    #[default]
+    InProgress,
+    /// Its containers were only created, or its command was interrupted.
+    NotStarted,
+    Worked,
+    Failed,
+    /// A service has failed, and has returned to its previous definition.
+    RolledBack,
+    /// Another revision followed before this one had finished.
+    Replaced,
+}
+
+impl fmt::Display for RevisionOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::InProgress => "in progress",
+            Self::NotStarted => "not started",
+            Self::Worked => "worked",
+            Self::Failed => "failed",
+            Self::RolledBack => "rolled back",
+            Self::Replaced => "replaced",
+        })
+    }
+}
+
+/// The commit that was checked out in a project's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitCommit {
+    pub id: String,
+    /// Whether tracked files had uncommitted changes.
+    #[serde(default)]
+    pub is_dirty: bool,
+}
+
+impl GitCommit {
+    /// Returns whether the id is a SHA-1 or SHA-256 digest.
+    pub fn is_valid(&self) -> bool {
+        matches!(self.id.len(), 40 | 64) && self.id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+}
+
+impl fmt::Display for GitCommit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.12}{}", self.id, if self.is_dirty { "-dirty" } else { "" })
+    }
 }
 
 /// An entry of `GET /hoist/v1/projects/{name}/revisions`.
@@ -32,13 +120,77 @@ pub struct RevisionSummary {
     pub changes: Vec<String>,
     /// The names of the images, by service.
     pub images: BTreeMap<String, String>,
+    pub outcome: Option<RevisionOutcome>,
+    pub reason: Option<String>,
+    pub commit: Option<GitCommit>,
+    #[serde(default)]
+    pub differences: Vec<String>,
+}
+
+impl RevisionSummary {
+    /// Returns the differences, or else the summary: old revisions and forced recreations have only that.
+    pub fn most_detailed_changes(&self) -> &[String] {
+        if self.differences.is_empty() { &self.changes } else { &self.differences }
+    }
+}
+
+/// The answer to `GET /hoist/v1/projects/{name}/rollback-plan`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RollbackPlan {
+    pub revision: u64,
+    /// The changes to the present state.
+    pub differences: Vec<String>,
+    /// Its warnings name what is not restored.
+    pub plan: Plan,
+}
+
+impl ServiceSpec {
+    /// Returns this earlier definition with the credentials of the present one: a rollback must not bring back a removed
+    /// user, a replaced certificate or an expired login.
+    #[must_use]
+    pub fn with_credentials_of(mut self, present: &Self) -> Self {
+        for route in &mut self.routes {
+            route.keep_credentials_of(&present.routes);
+        }
+
+        // A login must not be sent to another registry.
+        let registry = |spec: &Self| spec.task.container.image.split_once('/').map(|(first, _)| first.to_owned());
+        if present.task.registry_auth.is_some() && registry(&self) == registry(present) {
+            self.task.registry_auth.clone_from(&present.task.registry_auth);
+        }
+        self
+    }
+}
+
+impl Route {
+    /// Returns the host with the path.
+    pub fn address(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    pub fn has_address_of(&self, other: &Self) -> bool {
+        self.host == other.host && self.path == other.path
+    }
+
+    /// Takes the users of the present route at this address, and the certificate that has replaced one from a secret.
+    pub fn keep_credentials_of(&mut self, present: &[Self]) {
+        if let Some(there) = present.iter().find(|there| there.has_address_of(self) && there.basic_auth.is_some()) {
+            self.basic_auth.clone_from(&there.basic_auth);
+        }
+
+        let is_from_secret = |route: &Self| matches!(route.tls, RouteTls::Secret(_));
+        let of_host = present.iter().filter(|there| there.host == self.host && there.tls != RouteTls::Off);
+        if let Some(there) = of_host.max_by_key(|there| is_from_secret(there)).filter(|_| is_from_secret(self)) {
+            self.tls = there.tls.clone();
+        }
+    }
 }
 
 /// The body of `rollback`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RollbackOptions {
-    /// `None` means the one before the newest.
+    /// `None` means the last one that has worked before the newest.
     pub revision: Option<u64>,
     /// Waits until every service is running and healthy.
     pub wait: bool,
@@ -168,7 +320,7 @@ pub enum SeenImageState {
     /// The service ran it when it was first seen.
     Running,
     Announced(Timestamp),
-    /// It is never applied again, so a rollback lasts.
+    /// It is never applied to this service again, so a rollback lasts.
     Applied(Timestamp),
 }
 

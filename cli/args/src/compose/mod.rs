@@ -343,18 +343,27 @@ pub struct DataArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hoist compose history --format json")]
+#[command(
+    after_help = "Examples:\n  hoist compose history\n  hoist compose history 3\n  hoist compose history --format json"
+)]
 pub struct HistoryArgs {
+    /// Number of a revision to show in detail.
+    pub revision: Option<u64>,
     /// Output format: `table`, `json` or a Go template.
     #[arg(long, default_value = "table")]
     pub format: String,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  hoist compose rollback\n  hoist compose rollback --wait 3")]
+#[command(
+    after_help = "Examples:\n  hoist compose rollback\n  hoist compose rollback --dry-run\n  hoist compose rollback --wait 3"
+)]
 pub struct RollbackArgs {
-    /// Number of the revision; by default the one before the newest.
+    /// Number of the revision; by default the last one that worked before the newest.
     pub revision: Option<u64>,
+    /// Output format of `--dry-run`.
+    #[arg(long, value_parser = ["text", "json"])]
+    pub format: Option<String>,
     /// Wait until the services are running and healthy.
     #[arg(long)]
     pub wait: bool,

@@ -6,7 +6,7 @@ use hoist_cli_base::{
     failure::Failure,
     format::{ListRow, time},
 };
-use hoist_proto::spec::{RevisionSummary, RollbackOptions};
+use hoist_proto::spec::{RevisionSummary, RollbackOptions, RollbackPlan};
 
 use super::{
     args::{HistoryArgs, ProjectArgs, RollbackArgs},
@@ -19,28 +19,99 @@ async fn path(context: &Context, args: &ProjectArgs, verb: &str) -> Result<Strin
 
 #[hoist_toolbox::boxed(local)]
 pub async fn history(context: &Context, args: &ProjectArgs, flags: &HistoryArgs) -> CommandResult {
-    let revisions: Vec<RevisionSummary> = context.client.get(path(context, args, "revisions").await?).read().await?;
-    let row = |revision: RevisionSummary| {
-        ListRow::new()
-            .set("Revision", serde_json::Value::from(revision.number))
-            .set("Created", time::ago(revision.created.as_second()))
-            .set("CreatedAt", time::rfc3339(revision.created.as_second()))
-            .set("Cause", revision.cause)
-            .set("Changes", revision.changes.join("; "))
-            .set("Images", serde_json::Value::from_iter(revision.images))
-    };
-    let columns = [("REVISION", "Revision"), ("CREATED", "Created"), ("CAUSE", "Cause"), ("CHANGES", "Changes")];
-    let others = [("CREATED AT", "CreatedAt"), ("IMAGES", "Images")];
+    let mut revisions: Vec<RevisionSummary> =
+        context.client.get(path(context, args, "revisions").await?).read().await?;
+    if let Some(number) = flags.revision {
+        revisions.retain(|revision| revision.number == number);
+        let Some(revision) = revisions.first() else {
+            return Err(Failure::new(format!("the project has no revision {number}"))
+                .hint("hoist compose history lists its revisions"));
+        };
+        if flags.format == "table" {
+            return print_details(context, revision);
+        }
+    }
+
+    let columns = [
+        ("REVISION", "Revision"),
+        ("CREATED", "Created"),
+        ("CAUSE", "Cause"),
+        ("CHANGES", "Changes"),
+        ("OUTCOME", "Outcome"),
+        ("COMMIT", "Commit"),
+    ];
+    let others = [
+        ("CREATED AT", "CreatedAt"),
+        ("IMAGES", "Images"),
+        ("REASON", "Reason"),
+        ("COMMIT ID", "CommitID"),
+        ("DIFFERENCES", "Differences"),
+    ];
     rows::print_rows(context, Some(&flags.format), &columns, &others, revisions.into_iter().map(row).collect())
+}
+
+fn row(revision: RevisionSummary) -> ListRow {
+    ListRow::new()
+        .set("Revision", serde_json::Value::from(revision.number))
+        .set("Created", time::ago(revision.created.as_second()))
+        .set("CreatedAt", time::rfc3339(revision.created.as_second()))
+        .set("Cause", revision.cause)
+        .set("Changes", revision.changes.join("; "))
+        .set("Images", serde_json::Value::from_iter(revision.images))
+        .set("Outcome", revision.outcome.map(|outcome| outcome.to_string()).unwrap_or_default())
+        .set("Reason", revision.reason.unwrap_or_default())
+        .set("Commit", revision.commit.as_ref().map(ToString::to_string).unwrap_or_default())
+        .set("CommitID", revision.commit.map(|commit| commit.id).unwrap_or_default())
+        .set("Differences", serde_json::Value::from(revision.differences))
+}
+
+fn print_details(context: &Context, revision: &RevisionSummary) -> CommandResult {
+    let fields = [
+        ("Revision:", Some(revision.number.to_string())),
+        ("Created:", Some(time::rfc3339(revision.created.as_second()))),
+        ("Cause:", Some(revision.cause.clone())),
+        ("Commit:", revision.commit.as_ref().map(ToString::to_string)),
+        ("Outcome:", revision.outcome.map(|outcome| outcome.to_string())),
+        ("Reason:", revision.reason.clone()),
+    ];
+    for (name, value) in fields {
+        if let Some(value) = value {
+            context.printer.line(format!("{name:<10}{value}"))?;
+        }
+    }
+
+    context.printer.line("Changes:")?;
+    for line in revision.most_detailed_changes() {
+        context.printer.line(format!("  {line}"))?;
+    }
+    Ok(Exit::OK)
+}
+
+async fn print_rollback_plan(context: &Context, args: &ProjectArgs, flags: &RollbackArgs) -> CommandResult {
+    let query = flags.revision.map(|number| format!("?revision={number}")).unwrap_or_default();
+    let planned: RollbackPlan = context.client.get(path(context, args, "rollback-plan").await? + &query).read().await?;
+    if flags.format.as_deref() == Some("json") {
+        context.printer.line(hoist_toolbox::json::to_value(&planned)?.to_string())?;
+        return Ok(Exit::OK);
+    }
+
+    context.printer.line(format!("Would roll back to revision {}", planned.revision))?;
+    for line in &planned.differences {
+        context.printer.line(format!("  {line}"))?;
+    }
+    context.printer.text(planned.plan.to_string())?;
+    Ok(Exit::OK)
 }
 
 #[hoist_toolbox::boxed(local)]
 pub async fn rollback(context: &Context, args: &ProjectArgs, flags: &RollbackArgs) -> CommandResult {
     if args.dry_run {
-        return Err(
-            Failure::usage("rollback does not support --dry-run").hint("hoist compose history shows the changes")
-        );
+        return print_rollback_plan(context, args, flags).await;
     }
+    if flags.format.is_some() {
+        return Err(Failure::usage("--format needs --dry-run").hint("--progress json prints the progress as JSON"));
+    }
+
     let options = RollbackOptions { revision: flags.revision, wait: flags.wait };
     let request = context.client.post(path(context, args, "rollback").await?).json(&options)?;
     follow::follow(context, args, "rollback", request).await?;

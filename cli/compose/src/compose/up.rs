@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, credentials, failure::Failure};
 use hoist_cli_engine::project_events;
 use hoist_compose::model::{DependencySelection, MountKind, Project};
-use hoist_convert::{own_paths, project_inputs, read_files};
+use hoist_convert::{git_commit, own_paths, project_inputs, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
 use hoist_toolbox::json;
 
@@ -302,6 +302,7 @@ async fn request_without_sending(
         own_paths: own_paths(project),
         sent_files: Some(shipment.files.clone()),
         inputs: Some(project_inputs(project)),
+        commit: git_commit(project).await,
         ..UpRequest::default()
     };
     Ok((request, shipment))

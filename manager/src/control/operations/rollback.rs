@@ -1,20 +1,39 @@
 //! `compose history` and `compose rollback`.
 
+mod files;
+mod kept;
+
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use hoist_proto::spec::{ProjectEvent, Revision, RevisionSummary, RollbackOptions, Service, UpOptions};
+use hoist_proto::spec::{
+    ProjectEvent, Revision, RevisionSummary, RollbackOptions, RollbackPlan, Service, ServiceSpec, UpOptions,
+};
 use hoist_store::Tables;
 use tokio::sync::mpsc;
 
 use crate::{
-    control::{ControlApi, ControlError, EventStream, plan::plan_rollback, watch::OperationFailure},
+    control::{
+        ControlApi, ControlError, EventStream, adoption,
+        plan::{PreparedPlan, plan_rollback},
+        watch::OperationFailure,
+    },
     networks::is_cluster,
-    revisions,
+    revisions::{self, RevisionSource},
 };
+
+/// A revision, and the definitions with which it would run now.
+struct RollbackTarget {
+    revision: Arc<Revision>,
+    services: Vec<ServiceSpec>,
+    warnings: Vec<String>,
+}
+
+fn refusal(revision: &Revision, why: &str) -> ControlError {
+    ControlError::Refused(format!("cannot roll back to revision {}: {why}", revision.number))
+}
 
 impl ControlApi {
     /// Returns a project's revisions, the oldest first.
@@ -27,10 +46,49 @@ impl ControlApi {
                 cause: revision.cause.clone(),
                 changes: revision.changes.clone(),
                 images: images.map(|(service, image)| (service.to_owned(), image.clone())).collect(),
+                outcome: revision.outcome(),
+                reason: revision.status.as_ref().and_then(|status| status.reason.clone()),
+                commit: revision.commit.clone(),
+                differences: revision.differences.clone(),
             }
         };
+        Ok(self.history(project)?.iter().map(summary).collect())
+    }
+
+    fn history(&self, project: &str) -> Result<Vec<Arc<Revision>>, ControlError> {
         self.project(project)?;
-        Ok(self.inner.store.view(|tables| tables.revisions_of(project).into_iter().map(summary).collect()))
+        let store = &self.inner.store;
+        Ok(store.view(|tables| revisions::history(tables, project, store.clock().now())))
+    }
+
+    /// Returns what a rollback would do, and what it would not restore. Changes nothing, and pulls no image.
+    #[hoist_toolbox::boxed]
+    pub async fn rollback_plan(&self, project: &str, number: Option<u64>) -> Result<RollbackPlan, ControlError> {
+        let RollbackTarget { revision, mut services, mut warnings } = self.rollback_target(project, number).await?;
+        for spec in &mut services {
+            if self.find_on_any_node(spec.task.image_key(), None).await.is_some() {
+                self.locate_for_rollback(&revision, spec).await?;
+            } else {
+                warnings.push(format!(
+                    "service {}: no node has its image {}; the rollback is refused unless the same image can be pulled",
+                    revisions::key(spec),
+                    spec.task.container.image
+                ));
+            }
+        }
+
+        let containers = self.inner.images.containers(project).await;
+        let preview = self.inner.store.try_out(|tx| {
+            if let Some(containers) = containers.as_ref().filter(|_| !is_cluster(tx)) {
+                adoption::record(tx, project, &self.inner.node, containers)?;
+            }
+            plan_rollback(tx, project, &services)
+        });
+        let mut plan = self.check_rollback(&revision, preview.await?).await?.plan;
+        plan.warnings.extend(warnings);
+
+        let present = self.inner.store.view(|tables| revisions::present(tables, project));
+        Ok(RollbackPlan { revision: revision.number, differences: revisions::differences(&present, &services), plan })
     }
 
     /// Returns a project to a revision, and reports the progress. Nothing is stopped unless all images are available.
@@ -46,38 +104,78 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         self.adopt_containers(project).await?;
-        self.project(project)?;
-        let revision = self.inner.store.view(|tables| choose(tables, project, options.revision))?;
-        let refused =
-            |why: String| OperationFailure(format!("cannot roll back to revision {}: {why}", revision.number));
-        let mut services = revision.services.clone();
+        let RollbackTarget { revision, mut services, warnings } =
+            self.rollback_target(project, options.revision).await?;
         for spec in &mut services {
-            let service = revisions::key(spec).to_owned();
-            let located = self.locate_images(&mut spec.task).await;
-            located.map_err(|why| refused(format!("service {service}: {why}")))?;
+            self.locate_for_rollback(&revision, spec).await?;
         }
+
         let preview = self.inner.store.view(|tables| plan_rollback(tables, project, &services));
-        let preview = preview.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
-        if let Some(directory) = self.deleted_release(&preview.writes.services).await {
-            return Err(refused(format!(
-                "its containers mount files of {}, which no longer exists",
-                directory.display()
-            )));
+        let preview = self.check_rollback(&revision, preview).await?;
+        for message in warnings {
+            let _ = events.send(ProjectEvent::Warning { message }).await;
         }
-        let checked = self.check_data_of_successors(&preview.writes.services).await;
-        checked.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
 
         self.remove_displaced(&preview, events).await?;
+        let cause = format!("rollback to {}", revision.number);
+        let source = RevisionSource { commit: revision.commit.clone(), ..RevisionSource::new(cause) };
         let mut watcher = self.watcher(events);
         let written = self.inner.store.update(|tx| {
             let mut planned = plan_rollback(tx, project, &services)?;
+            let baseline = revisions::begin(tx, project)?;
             std::mem::take(&mut planned.writes).write(tx)?;
-            revisions::record(tx, project, &format!("rollback to {}", revision.number), &BTreeMap::new())?;
+            revisions::record(tx, baseline, &source)?;
             watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
             Ok::<_, ControlError>(planned)
         });
-        let planned = written.await.map_err(|error| refused(hoist_toolbox::chain(&error)))?;
+
+        let planned = written.await.map_err(|error| refusal(&revision, &hoist_toolbox::chain(&error)))?;
         self.follow_plan(watcher, planned, &UpOptions { wait: options.wait, ..UpOptions::default() }, events).await
+    }
+
+    async fn rollback_target(&self, project: &str, number: Option<u64>) -> Result<RollbackTarget, ControlError> {
+        let history = self.history(project)?;
+        let revision = choose(&history, project, number)?;
+        let mut services = revision.services.clone();
+
+        let mut warnings = Vec::new();
+        if let Some(outcome) = revision.outcome().filter(|_| !revision.is_good()) {
+            warnings.push(format!("revision {} is not known to work: its outcome is \"{outcome}\"", revision.number));
+        }
+
+        let newest = history.last().unwrap_or(&revision);
+        warnings.extend(self.restore_files(&mut services, &newest.services).await);
+        self.inner.store.view(|tables| {
+            warnings.extend(kept::keep_route_credentials(tables, &mut services, &revisions::present(tables, project)));
+            warnings.extend(kept::unrestored(tables, &services));
+        });
+        Ok(RollbackTarget { revision, services, warnings })
+    }
+
+    async fn locate_for_rollback(&self, revision: &Revision, spec: &mut ServiceSpec) -> Result<(), ControlError> {
+        if let Ok(there) = self.service(&spec.name) {
+            *spec = spec.clone().with_credentials_of(&there.spec);
+        }
+
+        let located = self.locate_images(&mut spec.task).await;
+        located.map_err(|why| refusal(revision, &format!("service {}: {why}", revisions::key(spec))))
+    }
+
+    /// Refuses a plan whose containers would miss their files or their data.
+    async fn check_rollback(
+        &self,
+        revision: &Revision,
+        preview: Result<PreparedPlan, ControlError>,
+    ) -> Result<PreparedPlan, ControlError> {
+        let refused = |error: ControlError| refusal(revision, &hoist_toolbox::chain(&error));
+        let preview = preview.map_err(refused)?;
+
+        if let Some(directory) = self.deleted_release(&preview.writes.services).await {
+            let why = format!("its containers mount files of {}, which no longer exists", directory.display());
+            return Err(refusal(revision, &why));
+        }
+        self.check_data_of_successors(&preview.writes.services).await.map_err(refused)?;
+        Ok(preview)
     }
 
     /// Returns a path of a release that is gone, and in whose place these services would mount an empty directory.
@@ -110,14 +208,18 @@ fn files_of_release(tables: &Tables, service: &Service) -> Vec<PathBuf> {
     needed.map(Path::to_owned).collect()
 }
 
-fn choose(tables: &Tables, project: &str, number: Option<u64>) -> Result<Arc<Revision>, ControlError> {
-    let all = tables.revisions_of(project);
+fn choose(history: &[Arc<Revision>], project: &str, number: Option<u64>) -> Result<Arc<Revision>, ControlError> {
     let found = match number {
-        Some(number) => all.iter().find(|revision| revision.number == number),
-        None => all.iter().nth_back(1),
+        Some(number) => history.iter().find(|revision| revision.number == number),
+        None => revisions::last_good(history),
     };
-    found.map(|revision| Arc::clone(revision)).ok_or_else(|| {
-        let wanted = number.map_or("earlier revision".to_owned(), |number| format!("revision {number}"));
-        ControlError::Refused(format!("project {project} has no {wanted}; hoist compose history lists its revisions"))
+
+    found.cloned().ok_or_else(|| {
+        ControlError::Refused(match number {
+            Some(number) => format!("project {project} has no revision {number}; hoist compose history lists its revisions"),
+            None => format!(
+                "project {project} has no earlier revision that worked; hoist compose history lists its revisions, and hoist compose rollback N returns to any of them"
+            ),
+        })
     })
 }

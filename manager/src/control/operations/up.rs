@@ -75,6 +75,7 @@ impl ControlApi {
     ) -> Result<(), OperationFailure> {
         self.adopt_containers(name).await?;
         let request = self.remove_outdated_volumes(name, request, events).await?;
+        let commit = request.commit.clone();
         let mut prepared = self.prepare(name, request).await?;
         self.unless_interrupted(events, self.fetch(&mut prepared, events)).await?;
         if self.inner.store.view(|tables| tables.claims().by(RecordIndex::Project, name).next().is_some()) {
@@ -95,6 +96,8 @@ impl ControlApi {
         let mut watcher = self.watcher(events);
         let here = |id: &String| TaskImage { id: id.clone(), node: self.inner.node.clone() };
         let images = prepared.known.images.iter().map(|(name, id)| (name.clone(), here(id))).collect();
+        let in_file = Some(prepared.desired.known.clone());
+        let source = revisions::RevisionSource { cause: "up".to_owned(), commit, images, in_file };
         let (planned, old_notices): (PreparedPlan, _) = self
             .inner
             .store
@@ -107,10 +110,10 @@ impl ControlApi {
                     replicas::check_service(tx, &service.spec, before)?;
                 }
                 let old_notices = data_notices::of_claims(tx, &planned.services);
-                revisions::begin(tx, name)?;
+                let baseline = revisions::begin(tx, name)?;
                 writes.write(tx)?;
                 set_trials(tx, &planned.services, prepared.options.withhold_ports)?;
-                revisions::record(tx, name, "up", &images)?;
+                revisions::record(tx, baseline, &source)?;
                 watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
                 watcher.watch_resources(tx, name);
                 Ok::<_, ControlError>((planned, old_notices))

@@ -10,7 +10,7 @@ use crate::{control::ControlError, revisions, tasks::missing_record};
 /// Plans that the project has exactly these services again. Its networks and volumes stay as they are.
 pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> Result<PreparedPlan, ControlError> {
     let known = services.iter().map(|spec| revisions::key(spec).to_owned()).collect();
-    let desired = DesiredProject { project: project.to_owned(), known, ..DesiredProject::default() };
+    let mut desired = DesiredProject { project: project.to_owned(), known, ..DesiredProject::default() };
     let options = UpOptions { remove_orphans: true, ..UpOptions::default() };
     let mut planned = PreparedPlan::default();
     planned.plan.project = project.to_owned();
@@ -22,12 +22,13 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
         }
         let mut spec = with_present_networks(tables, spec.clone());
         if let Some(there) = there {
-            spec = spec.with_backups_of(&there.spec);
+            spec = spec.with_backups_of(&there.spec).with_credentials_of(&there.spec);
         }
         if let Some(missing) = missing_record(tables, &spec.task) {
             let service = revisions::key(&spec);
             return Err(ControlError::Refused(format!("service {service} needs {missing}, which no longer exists")));
         }
+        spec.wake();
         service::keep_autoscaled_count(tables, &mut spec);
         // Two services may have different images of the same name.
         let image = spec.task.image.iter().map(|image| (spec.task.container.image.clone(), image.id.clone()));
@@ -43,7 +44,11 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
         let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: &known, planned };
         service::one(&mut planner, &wanted, spec);
         planned = planner.planned;
+
+        // The `pre_start` steps that a later release has added are only removed for the services in this list.
+        desired.services.push(wanted);
     }
+
     let known = PlanningFacts::default();
     let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: &known, planned };
     orphans(&mut planner);

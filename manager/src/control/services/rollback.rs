@@ -67,7 +67,7 @@ impl ControlApi {
         Err(format!("no node has its previous image {}, and it cannot be pulled: {why}", task.container.image))
     }
 
-    async fn find_on_any_node(&self, image: &str, first: Option<&NodeId>) -> Option<TaskImage> {
+    pub(in crate::control) async fn find_on_any_node(&self, image: &str, first: Option<&NodeId>) -> Option<TaskImage> {
         let mut nodes = self.nodes();
         nodes.retain(|node| node.status.state == NodeState::Ready || node.id == self.inner.node);
         nodes.sort_by_key(|node| (Some(&node.id) != first, node.id != self.inner.node));
@@ -93,7 +93,7 @@ pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, located: Option<TaskSpec
     }
     let mut service = there.clone();
     service.previous = Some(Box::new(there.spec.clone()));
-    service.spec = (**previous).clone().with_backups_of(&there.spec);
+    service.spec = (**previous).clone().with_backups_of(&there.spec).with_credentials_of(&there.spec);
     if let Some(located) = located {
         (service.spec.task.image, service.spec.task.mount_images) = (located.image, located.mount_images);
     }

@@ -1,0 +1,113 @@
+//! `compose history` and `compose rollback` on one machine.
+
+use super::as_docker::{project, write_project};
+use crate::{
+    docker_habits::run,
+    support::{TestHost, observed, wait_until},
+};
+
+fn outcomes(host: &TestHost) -> Vec<String> {
+    observed(run(host, "compose history --format {{.Outcome}}").lines().map(str::to_owned).collect())
+}
+
+/// Returns a variable from the environment that a command prints.
+fn variable(host: &TestHost, command: &str, name: &str) -> String {
+    run(host, command).lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap().to_owned()
+}
+
+#[test]
+fn rollback_passes_over_a_release_that_was_rolled_back() {
+    let host = project(
+        "services:
+  migrate: {image: app, command: env}
+  web:
+    image: app
+    init: true
+    command: sh -c 'test $$RELEASE != bad && exec sleep 1000'
+    healthcheck: {test: 'test $$RELEASE != bad', interval: 100ms}
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy: {update_config: {order: start-first, failure_action: rollback, monitor: 200ms}}",
+    );
+    let release = |name: &str| {
+        host.write("app/Dockerfile", &format!("FROM busybox\nENV RELEASE={name}\n"));
+        run(&host, "build -q -t app app");
+        host.hoist(&["up", "-d"])
+    };
+    let running = || ["compose exec -T web env", "logs p-migrate-1"].map(|command| variable(&host, command, "RELEASE"));
+
+    release("a").ok();
+    release("b").ok();
+    release("bad").fails(1);
+    assert!(run(&host, "compose rollback --dry-run").starts_with("Would roll back to revision 2\n  migrate: image"));
+    assert_eq!(outcomes(&host), ["worked", "worked", "rolled back"]);
+    run(&host, "compose rollback");
+    assert_eq!(running(), ["b", "b"]);
+
+    release("bad").fails(1);
+    release("c").ok();
+    release("d").ok();
+    run(&host, "compose rollback");
+    assert_eq!(running(), ["c", "c"]);
+    assert_eq!(outcomes(&host)[3..], ["worked", "rolled back", "worked", "worked", "worked"]);
+}
+
+#[test]
+fn history_shows_failures_and_commits_but_no_values() {
+    let host = project("services: {web: {IDLE, environment: [KEY=first]}}");
+    let script =
+        "git init -q; git add compose.yaml; git -c user.name=a -c user.email=a@b commit -qm a; git rev-parse HEAD";
+    let commit = host.other("sh", &["-ec", script]).ok();
+    run(&host, "up -d");
+
+    write_project(&host, "services: {web: {image: busybox, command: 'false', environment: [KEY=hunter2]}}");
+    host.hoist(&["up", "-d"]);
+    assert!(wait_until(|| outcomes(&host) == ["worked", "failed"]));
+    let details = run(&host, "compose history 2");
+    for expected in ["p-web-1 exited (1)", "web: environment KEY changed", &format!("{commit:.12}-dirty")] {
+        assert!(details.contains(expected), "{details}");
+    }
+
+    write_project(&host, "services: {web: {IDLE, pre_start: [{command: 'false'}], environment: [KEY=hunter2]}}");
+    host.hoist(&["up", "-d"]).fails(1);
+    for command in ["compose history --format json", "compose rollback --dry-run --format json"] {
+        let output = run(&host, command);
+        assert!(output.contains("KEY") && !output.contains("hunter2"), "{output}");
+    }
+
+    run(&host, "compose rollback");
+    assert_eq!(variable(&host, "exec p-web-1 env", "KEY"), "first");
+    assert_eq!(outcomes(&host), ["worked", "failed", "failed", "worked"]);
+    assert_eq!(run(&host, "compose history 4 --format {{.Commit}}"), commit[..12]);
+}
+
+#[test]
+fn rollback_restores_secrets_and_configs_and_names_what_stays() {
+    let host = project(
+        "services: {web: {IDLE, secrets: [key, renewed], configs: [conf], volumes: ['./site:/site:ro', 'data:/d']}}
+secrets: {key: {file: key}, renewed: {file: renewed}}
+configs: {conf: {file: conf}}
+volumes: {data: }",
+    );
+    let edit = |content: &str| ["key", "conf", "site/page"].map(|name| host.write(name, content));
+    let read = || run(&host, "exec p-web-1 cat /run/secrets/key /conf /site/page /run/secrets/renewed");
+    host.write("renewed", "old");
+    for content in ["1", "2"] {
+        edit(content);
+        run(&host, "up -d");
+    }
+    host.write("renewed", "new");
+
+    let rollback = host.hoist(&["compose", "rollback"]);
+    for expected in ["/site", "p_data", "renewed is not restored"] {
+        assert!(rollback.code == 0 && rollback.stderr.contains(expected), "{rollback:?}");
+    }
+    assert_eq!(read(), "112new");
+    run(&host, "compose restart");
+    assert_eq!(read(), "112new");
+
+    edit("1");
+    host.write("renewed", "old");
+    run(&host, "up -d");
+    edit("3");
+    assert_eq!(read(), "333old", "the files are live again");
+}
