@@ -29,10 +29,21 @@ pub struct ServiceTranslationContext<'a> {
 /// 400 for invalid values, 501 for unsupported ones; the message names the field.
 pub fn service(body: dto::ServiceSpec, around: ServiceTranslationContext<'_>) -> Result<ServiceSpec, ApiError> {
     let translate = |body| definition(body, around.predefined);
-    match around.base {
-        Some(base) => service_change::apply(base, body, &translate),
-        None => translate(body),
+    let has_update_config = body.update_config.is_some();
+    let has_rollback_config = body.rollback_config.is_some();
+    let mut spec = match around.base {
+        Some(base) => service_change::apply(base, body, &translate)?,
+        None => translate(body)?,
+    };
+
+    // Only the whole definition shows whether Swarm's defaults apply, or those for routes.
+    if !has_update_config && spec.all_routes().is_ok_and(|routes| !routes.is_empty()) {
+        spec.update = spec.update.map(|_| UpdateConfig::for_routes());
+        if !has_rollback_config {
+            spec.rollback = spec.rollback.map(|_| UpdateConfig::rollback_for_routes());
+        }
     }
+    Ok(spec)
 }
 
 fn definition(body: dto::ServiceSpec, predefined: &BTreeMap<String, String>) -> Result<ServiceSpec, ApiError> {

@@ -7,7 +7,7 @@ use hoist_proto::{
     spec::{FailureAction, HealthState, Service, Task, TaskState, TaskStatus, UpdateConfig, UpdateState},
 };
 
-use super::{ReconcileStep, decide::ReconcileContext, rejection, slot::ServiceSlot, update::note_progress};
+use super::{ReconcileStep, decide::ReconcileContext, handover, rejection, slot::ServiceSlot, update::note_progress};
 use crate::{
     placement,
     tasks::{self, release, saturating_add_time},
@@ -27,6 +27,13 @@ pub(super) fn find(
     // An update that cannot begin needs no pause, and goes on once the obstacle is gone.
     if of_tasks.is_some() || config.failure_action != FailureAction::Rollback {
         return of_tasks;
+    }
+
+    if slots.iter().all(|slot| !slot.wanted)
+        && release::is_routed(service)
+        && slots.iter().any(|slot| handover::stands_by(context.tables, service, slot, false))
+    {
+        return Some("no node is suitable for it".to_owned());
     }
 
     release::failed_dependency(context.tables, service)
@@ -139,5 +146,8 @@ pub(super) fn react(context: &mut ReconcileContext<'_>, service: &Service, confi
             }
         }
     }
+
+    let state = changed.update.as_ref().map(|update| update.state);
+    tracing::info!(service = service.spec.name, ?state, "an update has failed");
     context.decision.steps.push(ReconcileStep::Service { service: Box::new(changed), cause: failure });
 }

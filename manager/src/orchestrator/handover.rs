@@ -3,7 +3,7 @@
 //! A task with a route stays as long as it can: until the new release has served for a while, or else, if the two must not
 //! run together, until nothing but its start is left to go wrong.
 
-use hoist_proto::spec::{Availability, Service, ServiceLifecycle, Task, TaskState, UpdateConfig};
+use hoist_proto::spec::{Availability, Service, ServiceLifecycle, ServiceMode, Task, TaskState, UpdateConfig};
 use hoist_store::Tables;
 
 use super::{
@@ -47,6 +47,17 @@ pub(super) fn probation(context: &mut ReconcileContext<'_>, service: &Service, c
         }
     }
     Probation::Pending
+}
+
+/// Whether a global service keeps serving on a node that its release no longer wants, until that has passed its probation.
+pub(super) fn stands_by(tables: &Tables, service: &Service, slot: &ServiceSlot, has_wanted_slot: bool) -> bool {
+    let is_global = service.spec.mode == ServiceMode::Global;
+    let mut old =
+        slot.live(tables, service).filter(|task| task.spec_hash != service.spec_hash && task.status.is_serving());
+
+    is_global
+        && release::may_be_rolled_back(service)
+        && old.any(|task| !has_wanted_slot || tasks::can_overlap(tables, service, task))
 }
 
 /// Wakes one replica of the release with which a service fell asleep, so that requests do not depend on the new one.

@@ -43,11 +43,14 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     let mut monitored = false;
     let config = update_config(service);
     let probation = handover::probation(context, service, &config);
+    let has_wanted_slot = slots.iter().any(|slot| slot.wanted);
     let shrinks_later = slots.iter().any(|slot| !slot.wanted) && context.replaces_later(service);
 
     for slot in &slots {
         if !slot.wanted {
-            if !shrinks_later {
+            if probation == Probation::Pending && handover::stands_by(tables, service, slot, has_wanted_slot) {
+                monitored = true;
+            } else if !shrinks_later {
                 vacate(context, service, slot);
             }
             continue;

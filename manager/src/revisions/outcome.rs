@@ -10,7 +10,7 @@ use hoist_proto::{
     label::CONFIG_HASH,
     spec::{
         DependencyCondition, FailureAction, HealthState, Revision, RevisionOutcome, RevisionStatus, Service,
-        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskState, UpdateState,
+        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -166,8 +166,9 @@ impl RevisionCheck<'_> {
             UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
         );
 
-        (is_undone && service.spec_hash != spec_hash(recorded))
-            .then(|| format!("service {}: {}", tasks::short_name(service), update.message))
+        (is_undone && service.spec_hash != spec_hash(recorded)).then(|| {
+            format!("service {}: {}", tasks::short_name(service), describe_failed_update(self.tables, service, update))
+        })
     }
 
     fn service_progress(&mut self, name: &str) -> Progress {
@@ -312,7 +313,7 @@ fn obstacle(tables: &Tables, service: &Service) -> Option<String> {
     if let Some(update) = &service.update
         && matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused)
     {
-        return Some(update.message.clone());
+        return Some(describe_failed_update(tables, service, update));
     }
 
     tasks::waited_for(service).find_map(|dependency| match tasks::dependency_state(tables, dependency) {
@@ -354,14 +355,24 @@ fn has_failed_early(task: &Task) -> bool {
         && !tasks::has_outlasted(status, PROBATION)
 }
 
+/// The update's own message quotes the task that has failed.
+fn describe_failed_update(tables: &Tables, service: &Service, update: &UpdateStatus) -> String {
+    let quoted = tables.tasks_of(&service.id).filter(|task| {
+        let status = &task.status;
+        let is_recent = task.meta.updated >= update.started || task.desired <= TaskState::Running;
+        is_recent && (status.health == HealthState::Unhealthy || status.hook_error.is_some())
+    });
+    quoted.max_by_key(|task| task.meta.created).map_or_else(|| update.message.clone(), |task| describe_failure(task))
+}
+
 /// Leaves out what health checks and hooks have printed, which may contain secrets.
 fn describe_failure(task: &Task) -> String {
     let status = &task.status;
     let name = &task.name;
     match status.exit_code {
+        _ if status.health == HealthState::Unhealthy => format!("container {name} is unhealthy"),
+        _ if status.hook_error.is_some() => format!("a post_start hook of container {name} failed"),
         Some(code) => format!("container {name} exited ({code})"),
-        None if status.health == HealthState::Unhealthy => format!("container {name} is unhealthy"),
-        None if status.hook_error.is_some() => format!("a post_start hook of container {name} failed"),
         None => format!("container {name}: {}", status.error.as_deref().unwrap_or(&status.message)),
     }
 }

@@ -24,22 +24,14 @@ pub(crate) fn is_on_one_machine(tables: &Tables, spec: &ServiceSpec) -> bool {
 pub(crate) fn update_config(service: &Service) -> UpdateConfig {
     let rolling_back = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
     let chosen = service.spec.rollback.as_ref().filter(|_| rolling_back).or(service.spec.update.as_ref());
-    let chosen = chosen.cloned().or_else(|| release::is_routed(service).then(|| default_for_routes(rolling_back)));
+    let for_routes = if rolling_back { UpdateConfig::rollback_for_routes() } else { UpdateConfig::for_routes() };
+    let chosen = chosen.cloned().or(release::is_routed(service).then_some(for_routes));
     // Containers that are only created never take over, so an update must not wait for that.
     let chosen = chosen.filter(|_| service.spec.lifecycle != ServiceLifecycle::Created);
 
     // Without `update_config` and routes, all tasks are replaced together, as Compose does.
     let config = chosen.unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() });
     if undoes_data(service) { with_rollback(config) } else { config }
-}
-
-fn default_for_routes(rolling_back: bool) -> UpdateConfig {
-    UpdateConfig {
-        order: UpdateOrder::StartFirst,
-        failure_action: FailureAction::Rollback,
-        monitor: if rolling_back { Duration::ZERO } else { release::PROBATION },
-        ..UpdateConfig::default()
-    }
 }
 
 /// Whether the orchestrator decides what follows from a failed update. Otherwise that is left to the command.
@@ -105,8 +97,28 @@ pub(crate) fn is_changing_image(service: &Service) -> bool {
 /// Returns the service as it begins to return to an earlier definition.
 pub(crate) fn rolled_back(service: &Service, previous: ServiceSpec, now: Timestamp, why: String) -> Service {
     let update = UpdateStatus { state: UpdateState::RollbackStarted, started: now, completed: None, message: why };
-    let previous = previous.with_backups_of(&service.spec);
+    let mut previous = previous.with_backups_of(&service.spec);
+    for id in replaced_files(&previous.task, &service.spec.task) {
+        use_stored_copy(&mut previous, &id);
+    }
+
     Service { spec_hash: spec_hash(&previous), spec: previous, previous: None, update: Some(update), ..service.clone() }
+}
+
+/// Returns the ids of the secrets and configs whose files on one machine now have the content of a later release.
+fn replaced_files(earlier: &TaskSpec, later: &TaskSpec) -> Vec<String> {
+    let (Some(earlier), Some(later)) = (&earlier.file_sources, &later.file_sources) else { return Vec::new() };
+    let dropped = earlier.paths.iter().filter(|(id, _)| !later.paths.contains_key(*id));
+    dropped.filter(|(_, path)| later.paths.values().any(|other| other == *path)).map(|(id, _)| id.clone()).collect()
+}
+
+/// Makes a service mount the stored content of a secret or config in place of the user's file.
+pub(crate) fn use_stored_copy(spec: &mut ServiceSpec, id: &str) {
+    if let Some(sources) = &mut spec.task.file_sources {
+        sources.paths.remove(id);
+    }
+    // This changes the digest, so the next `up` returns to the file.
+    spec.task.bound_to.push(format!("stored copy {id}"));
 }
 
 /// Whether a global service's task is not updated, because its node is paused and would not start a successor.

@@ -5,12 +5,13 @@ use std::{collections::HashSet, time::Duration};
 
 use hoist_proto::spec::{
     ClaimScope, DependencyCondition, ExclusiveTasks, FailureAction, HealthState, NetworkMode, Service,
-    ServiceDependency, ServiceLifecycle, Task, TaskState, UpdateState,
+    ServiceDependency, ServiceLifecycle, Task, TaskState, UpdateConfig, UpdateState,
 };
 use hoist_store::Tables;
 
 use super::{
     DependencyState, container_name, dependency_state, is_on_one_machine, may_start, update_config, waited_for,
+    with_rollback,
 };
 use crate::claims;
 
@@ -23,6 +24,12 @@ pub(crate) fn is_routed(service: &Service) -> bool {
 
 pub(crate) fn is_updating(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+}
+
+pub(crate) fn may_be_rolled_back(service: &Service) -> bool {
+    service.previous.is_some()
+        && is_updating(service)
+        && update_config(service).failure_action == FailureAction::Rollback
 }
 
 pub(crate) fn is_rolled_back(service: &Service) -> bool {
@@ -86,8 +93,9 @@ pub(super) fn why_runs_alone(tables: &Tables, service: &Service, task: &Task) ->
         return Some("only one container can have its address");
     }
 
-    // The rest can work, which only users know. A followed image brings an `update_config` that is not theirs.
-    let is_requested = service.spec.update.is_some() && service.spec.follow.is_none();
+    // The rest can work, which only users know. The API and followed images store the default as if they had asked.
+    let defaults = [UpdateConfig::for_routes(), with_rollback(UpdateConfig::for_routes())];
+    let is_requested = service.spec.update.as_ref().is_some_and(|config| !defaults.contains(config));
     if is_requested || ExclusiveTasks::of_labels(&service.spec.labels) == Ok(Some(ExclusiveTasks(false))) {
         None
     } else if container.network_mode == NetworkMode::Host {

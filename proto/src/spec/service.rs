@@ -420,6 +420,18 @@ pub struct UpdateConfig {
     pub order: UpdateOrder,
 }
 
+impl UpdateConfig {
+    /// Returns the default of a service that has a route.
+    pub fn for_routes() -> Self {
+        Self { order: UpdateOrder::StartFirst, failure_action: FailureAction::Rollback, ..Self::default() }
+    }
+
+    /// Like [`Self::for_routes`], for the return to a release that has proved itself before.
+    pub fn rollback_for_routes() -> Self {
+        Self { order: UpdateOrder::StartFirst, monitor: Duration::ZERO, ..Self::default() }
+    }
+}
+
 impl Default for UpdateConfig {
     fn default() -> Self {
         Self {

@@ -40,8 +40,10 @@ fn the_old_container_outlives_failed_releases_and_passes_its_name_on_to_a_good_o
 
     assert_rolled_back(&shop.up(&web("two", "crash-later", &[named, "restart: always"])), "| this is release two");
     assert_rolled_back(&shop.up(&web("three", "finish", &[named])), "exited (0)");
-    let hook = shop.up(&web("four", "", &[named, "post_start: [{command: [/bin/false]}]"]));
+    let hook = shop.up(&web("four", "", &[named, "post_start: [{command: [/bin/false, hunter2]}]"]));
     assert_rolled_back(&hook, "post_start");
+    let revision = shop.m1("compose history 4").ok();
+    assert!(revision.contains("post_start hook") && !revision.contains("hunter2"), "{revision}");
     assert!(!hook.stderr.contains("service ps"), "{hook:#?}");
 
     shop.shell("m1", "hoist compose stop; hoist compose start").ok();
@@ -95,7 +97,9 @@ fn restarts_and_scaling_down_finish_their_requests() {
     let load = start_wrk(&shop, "9", "/sleep/1");
 
     shop.up(&file(2)).ok();
-    for command in ["compose restart web", "stop shop-web-3", "compose scale web=1", "restart shop-web-1"] {
+    for command in
+        ["compose restart web", "stop $(hoist ps -qf name=web | head -n1)", "compose scale web=1", "compose restart"]
+    {
         shop.m1(command).ok();
         assert_serves(&shop, "one");
     }
@@ -103,7 +107,7 @@ fn restarts_and_scaling_down_finish_their_requests() {
 }
 
 #[test]
-fn up_fails_if_another_replaces_its_release_and_that_one_is_no_fallback() {
+fn a_release_that_is_replaced_or_stopped_fails_its_up_and_does_not_come_back() {
     let shop = one_machine();
     shop.up(&web("one", "", &[])).ok();
     assert_serves(&shop, "one");
@@ -116,6 +120,15 @@ fn up_fails_if_another_replaces_its_release_and_that_one_is_no_fallback() {
         let first = first.join().unwrap();
         assert!(first.code == 1 && first.stderr.contains("was replaced by another"), "{first:#?}");
     });
+    assert_serves(&shop, "one");
+
+    std::thread::scope(|scope| {
+        let up = scope.spawn(|| shop.up(&web("four", "hang", &[])));
+        shop.wait_for("m1", "compose logs", "this is release four");
+        shop.m1("compose stop").ok();
+        assert_eq!(up.join().unwrap().code, 1);
+    });
+    shop.m1("compose start").ok();
     assert_serves(&shop, "one");
 }
 
@@ -137,4 +150,50 @@ fn a_service_wakes_after_a_failed_migration() {
         assert!(wait_until(|| shop.m1("ps -q").ok().is_empty()));
         assert_serves(&shop, "one");
     }
+}
+
+#[test]
+fn a_rollback_brings_back_the_content_of_a_config() {
+    let shop = one_machine();
+    let file = web("one", "", &["configs: [settings]"]).replace("exec /usr", ". /settings; exec /usr")
+        + "configs: {settings: {file: settings}}";
+    shop.write("settings", "RELEASE=good");
+    shop.up(&file).ok();
+    assert_serves(&shop, "good");
+
+    shop.write("settings", "FAULT=crash");
+    assert_rolled_back(&shop.up(&file), "exited (3)");
+    shop.m1("compose restart").ok();
+    assert_serves(&shop, "good");
+
+    shop.write("settings", "RELEASE=better");
+    shop.up(&file).ok();
+    assert_serves(&shop, "better");
+}
+
+#[test]
+fn a_release_without_a_node_and_a_service_of_the_api_are_rolled_back() {
+    let shop = ShopLab::new(1, 0);
+    for mode in ["global", "replicated"] {
+        shop.up(&web("one", "", &[&format!("deploy: {{mode: {mode}}}")])).ok();
+        assert_serves(&shop, "one");
+        let before = shop.m1(CONTAINERS).ok();
+
+        let nowhere = format!("deploy: {{mode: {mode}, placement: {{constraints: [node.labels.typo == x]}}}}");
+        assert_rolled_back(&shop.up(&web("two", "", &[&nowhere])), "node");
+        assert_eq!(shop.m1(CONTAINERS).ok(), before);
+        shop.m1("down").ok();
+    }
+
+    let server = "sh -c 'echo -n api >index.html; exec httpd -f -p $PORT'";
+    shop.m1(&format!(
+        "service create -d --no-resolve-image --name api --init -l hoist.route=shop.test:80 -e PORT=80 busybox {server}"
+    ))
+    .ok();
+    assert!(wait_until(|| curl(&shop, 1, "http://shop.test/").stdout == "api"));
+    let before = shop.m1("ps -q").ok();
+
+    shop.m1("service update -d --env-add PORT=x api").ok();
+    shop.wait_for("m1", "service inspect --format {{.UpdateStatus.State}} api", "rollback_completed");
+    assert!(wait_until(|| shop.m1("ps -q").ok() == before));
 }

@@ -49,7 +49,8 @@ pub async fn inspect(
     let service = control.service(&id)?;
     let mut shown = service_back::service(&service);
     name_files(&mut shown, &file_names(&control, std::slice::from_ref(&service)));
-    if !params.flag("insertDefaults") {
+    // With a route, a client that sends the definition back would get other defaults.
+    if !params.flag("insertDefaults") && service.spec.task.route_port.is_none() {
         without_defaults(&mut shown);
     }
     shown.job_status = job_status(&service, &control.tasks_of(&service.id));

@@ -18,7 +18,7 @@ use crate::control::{
     ControlApi, ControlError, EventStream, limits,
     watch::{OperationFailure, all_gone, all_stopped},
 };
-use crate::tasks;
+use crate::tasks::{self, release};
 
 /// Returns the project's services with these names, along with the steps that prepare them. Without names, returns all
 /// services except inactive ones.
@@ -99,6 +99,7 @@ impl ControlApi {
                 services.retain(|service| !is_prepared(tx, service));
                 file_dependencies::apply_to_end(tx, &services, &options.dependencies)?;
                 for service in &services {
+                    give_up_unproven_release(tx, &service.id)?;
                     tx.modify::<Service>(&service.id, |service| {
                         service.spec.lifecycle = ServiceLifecycle::Stopped;
                         service.spec.stop_timeout = options.timeout;
@@ -259,6 +260,23 @@ impl ControlApi {
         let services: Vec<_> = ending.filter_map(|id| tx.services().get(id)).cloned().collect();
         services.iter().try_for_each(|service| tasks::release_dependents(tx, service, &starting))
     }
+}
+
+/// Rolls back a routed release that is stopped beside its predecessor, so that `start` brings back what has served.
+fn give_up_unproven_release(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
+    let Some(service) = tx.services().get(id).cloned() else { return Ok(()) };
+    let has_predecessor =
+        tx.tasks_of(id).any(|task| task.desired == TaskState::Running && task.spec_hash != service.spec_hash);
+    let is_due = has_predecessor && release::is_routed(&service) && release::may_be_rolled_back(&service);
+    let Some(previous) =
+        service.previous.clone().filter(|spec| is_due && tasks::missing_record(tx, &spec.task).is_none())
+    else {
+        return Ok(());
+    };
+
+    let why = "it was stopped before its update had finished".to_owned();
+    tracing::info!(service = service.spec.name, why, "rolling back");
+    tx.put(tasks::rolled_back(&service, *previous, tx.now(), why))
 }
 
 /// Adds the services that these need in order to start.

@@ -12,11 +12,11 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::verdict::{may_be_rolled_back, rolled_back};
+use super::verdict::rolled_back;
 use crate::placement::{is_blocked_by, is_bound_to_nodes};
 use crate::tasks::{
     self, DependencyState, MAX_STARTUP_EXITS, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable,
-    release::{self, has_failed},
+    release::{self, has_failed, may_be_rolled_back},
     unreachable_hint, verdict,
 };
 

@@ -5,14 +5,17 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
-    spec::{FailureAction, ProjectEvent, Service, ServiceLifecycle, Task, UpdateState},
+    spec::{ProjectEvent, Service, ServiceLifecycle, Task, TaskState, UpdateState},
 };
 use hoist_store::Tables;
 
 use super::{OperationFailure, OperationProgress, ProgressWatcher, labelled_event, outcome::is_routed_release};
 use crate::{
     networks::is_cluster,
-    tasks::{self, release},
+    tasks::{
+        self,
+        release::{self, may_be_rolled_back},
+    },
 };
 
 /// How long `up` waits to learn whether a release that has started is rolled back.
@@ -31,6 +34,15 @@ impl OwnReleases {
             service.spec.lifecycle == ServiceLifecycle::Running && (is_new || release::is_updating(service))
         });
         Self(released.map(|service| (service.id.clone(), service.spec_hash.clone())).collect())
+    }
+
+    /// Returns a task of a release that is no longer its service's, preferably one that has not served.
+    fn given_up_task(&self, tables: &Tables) -> Option<Task> {
+        let given_up =
+            self.0.iter().filter(|(id, hash)| tables.services().get(id).is_some_and(|now| now.spec_hash != **hash));
+        let own = given_up.flat_map(|(id, hash)| tables.tasks_of(id).filter(move |task| task.spec_hash == *hash));
+        let started = own.filter(|task| task.status.state == TaskState::Running);
+        started.min_by_key(|task| task.status.is_serving()).map(|task| (**task).clone())
     }
 
     /// Fails if another request has changed one of these services.
@@ -67,12 +79,6 @@ pub(super) fn rolled_back(tables: &Tables, service: &Service, since: Timestamp) 
         tasks::short_name(service),
         service.spec.task.container.image,
     ))
-}
-
-pub(super) fn may_be_rolled_back(service: &Service) -> bool {
-    service.previous.is_some()
-        && release::is_updating(service)
-        && tasks::update_config(service).failure_action == FailureAction::Rollback
 }
 
 /// Checks whether the updates that a failure would roll back have ended.
@@ -133,11 +139,14 @@ impl ProgressWatcher {
             return Ok(());
         };
 
-        let cause = self.store.view(|tables| cause_of_rollback(tables, services, since));
-        let restored = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services)).await;
+        let cause = self
+            .store
+            .view(|tables| cause_of_rollback(tables, services, since).or_else(|| self.releases.given_up_task(tables)));
+        // Whatever ends this wait, the first failure is the one to report.
+        let _ = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services)).await;
 
         // Clients show the output of the last container with an error.
-        if let Some(task) = cause.filter(|_| restored.is_ok()) {
+        if let Some(task) = cause {
             self.send(labelled_event(&task, "Error", task.status.error.clone())).await;
         }
         Err(failure)

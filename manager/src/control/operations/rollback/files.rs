@@ -6,10 +6,7 @@ use hoist_convert::read_secret_file;
 use hoist_proto::spec::{FileContent, ServiceSpec};
 use hoist_store::Tables;
 
-use crate::{control::ControlApi, hash::spec_hash, revisions};
-
-/// Marks a stored copy among the things that a task is bound to, so that the next `up` returns to the user's file.
-const STORED_COPY_PREFIX: &str = "stored copy ";
+use crate::{control::ControlApi, hash::spec_hash, revisions, tasks::use_stored_copy};
 
 impl ControlApi {
     /// Makes the services mount the stored content of the files that a later release has changed. `newest` has the services
@@ -79,11 +76,4 @@ fn stored_data<'a>(tables: &'a Tables, id: &str, is_secret: bool) -> Option<&'a 
 
 fn reads_file(spec: &ServiceSpec, id: &str) -> bool {
     spec.task.file_sources.as_ref().is_some_and(|sources| sources.paths.contains_key(id))
-}
-
-fn use_stored_copy(spec: &mut ServiceSpec, id: &str) {
-    if let Some(sources) = &mut spec.task.file_sources {
-        sources.paths.remove(id);
-    }
-    spec.task.bound_to.push(format!("{STORED_COPY_PREFIX}{id}"));
 }
