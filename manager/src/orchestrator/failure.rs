@@ -13,8 +13,8 @@ use crate::{
     tasks::{self, release, saturating_add_time},
 };
 
-/// How long the successor of a routed task may be refused a node before its release is given up.
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the successor of a routed task has if it is refused a node, or if nothing serves in its place.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns why the service's update or rollback has failed, if it has.
 pub(super) fn find(
@@ -38,6 +38,33 @@ pub(super) fn find(
 
     release::failed_dependency(context.tables, service)
         .or_else(|| slots.iter().find_map(|slot| unplaced_successor(context, service, slot)))
+        .or_else(|| lost_predecessor(context, service))
+}
+
+/// A lost task gets no successor of its own release, so the service would be down for as long as the new one may take.
+fn lost_predecessor(context: &mut ReconcileContext<'_>, service: &Service) -> Option<String> {
+    let tables = context.tables;
+    let all = || tables.tasks_of(&service.id);
+    let wanted = || all().filter(|task| task.desired <= TaskState::Running && !tasks::is_lost(tables, task));
+    if !release::is_routed(service) || !release::is_updating(service) || wanted().any(|task| task.status.is_serving()) {
+        return None;
+    }
+
+    let new = wanted().find(|task| task.spec_hash == service.spec_hash)?;
+    let lost = all().filter(|task| task.spec_hash != service.spec_hash && tasks::is_unreachable(tables, task));
+    let mut nodes = lost.filter_map(|task| tables.nodes().get(task.node.as_ref()?));
+    let node = nodes.find(|node| node.status.since > new.meta.created)?;
+
+    is_overdue(context, new)
+        .then(|| format!("it was not ready when node {} was lost with the earlier release", node.display_name()))
+}
+
+fn is_overdue(context: &mut ReconcileContext<'_>, task: &Task) -> bool {
+    let has_time = is_within(task.meta.created, SUCCESSOR_TIMEOUT, context.now);
+    if has_time {
+        context.decision.wake_at(saturating_add_time(task.meta.created, SUCCESSOR_TIMEOUT));
+    }
+    !has_time
 }
 
 fn unplaced_successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> Option<String> {
@@ -53,11 +80,7 @@ fn unplaced_successor(context: &mut ReconcileContext<'_>, service: &Service, slo
         .filter(|task| task.spec_hash == service.spec_hash && task.status.state < TaskState::Assigned)?;
     let why = new.status.error.as_ref().filter(|_| !placement::is_blocked_by(tables, new, old))?;
 
-    if is_within(new.meta.created, PLACEMENT_TIMEOUT, context.now) {
-        context.decision.wake_at(saturating_add_time(new.meta.created, PLACEMENT_TIMEOUT));
-        return None;
-    }
-    Some(why.clone())
+    is_overdue(context, new).then(|| why.clone())
 }
 
 /// Returns the first failure if more updated tasks have failed than the configuration tolerates.

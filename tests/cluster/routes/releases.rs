@@ -197,3 +197,20 @@ fn a_release_without_a_node_and_a_service_of_the_api_are_rolled_back() {
     shop.wait_for("m1", "service inspect --format {{.UpdateStatus.State}} api", "rollback_completed");
     assert!(wait_until(|| shop.m1("ps -q").ok() == before));
 }
+
+#[test]
+fn the_earlier_release_fails_over_while_its_successor_hangs() {
+    let shop = ShopLab::new(1, 1);
+    shop.m1("node update --availability pause m1").ok();
+    shop.up(&web("one", "", &[])).ok();
+    assert_serves(&shop, "one");
+    shop.m1("node update --availability active m1").ok();
+
+    std::thread::scope(|scope| {
+        let up = scope.spawn(|| shop.up(&web("two", "hang", &[])));
+        shop.wait_for("m1", "ps", "shop-web-1");
+        shop.lab(&["kill", "w1"]).ok();
+        assert_rolled_back(&up.join().unwrap(), "node w1 was lost");
+    });
+    assert_serves(&shop, "one");
+}

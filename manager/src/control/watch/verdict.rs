@@ -45,6 +45,12 @@ impl OwnReleases {
         started.min_by_key(|task| task.status.is_serving()).map(|task| (**task).clone())
     }
 
+    fn is_partly_rolled_back(&self, tables: &Tables) -> bool {
+        let all = self.0.keys().filter_map(|id| tables.services().get(id));
+        let (undone, others): (Vec<_>, Vec<_>) = all.partition(|service| release::is_rolled_back(service));
+        !undone.is_empty() && others.iter().any(|service| !service.spec.mode.is_job())
+    }
+
     /// Fails if another request has changed one of these services.
     pub(super) fn check(&self, tables: &Tables) -> Result<(), OperationFailure> {
         for (id, hash) in &self.0 {
@@ -144,6 +150,12 @@ impl ProgressWatcher {
             .view(|tables| cause_of_rollback(tables, services, since).or_else(|| self.releases.given_up_task(tables)));
         // Whatever ends this wait, the first failure is the one to report.
         let _ = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services)).await;
+
+        if self.store.view(|tables| self.releases.is_partly_rolled_back(tables)) {
+            let message =
+                "other services have the new release; \"hoist compose rollback\" takes them back too".to_owned();
+            self.send(ProjectEvent::Warning { message }).await;
+        }
 
         // Clients show the output of the last container with an error.
         if let Some(task) = cause {
