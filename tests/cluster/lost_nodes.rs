@@ -177,6 +177,7 @@ services:
 #[test]
 fn a_job_waits_for_the_only_node_with_its_image() {
     let shop = ShopLab::new(3, 0);
+    shop.m1("swarm update --image-copies 1").ok();
     shop.at("m3", "import --change 'ENV ONLY=m3' root.tar trainer").ok();
     shop.at("m3", "job submit --hold --constraint node.hostname==m1 trainer echo trained").ok();
     shop.lab(&["kill", "m3"]).ok();
