@@ -97,7 +97,7 @@ pub(crate) fn is_changing_image(service: &Service) -> bool {
 /// Returns the service as it begins to return to an earlier definition.
 pub(crate) fn rolled_back(service: &Service, previous: ServiceSpec, now: Timestamp, why: String) -> Service {
     let update = UpdateStatus { state: UpdateState::RollbackStarted, started: now, completed: None, message: why };
-    let mut previous = previous.with_backups_of(&service.spec);
+    let mut previous = previous.with_backups_of(&service.spec).with_credentials_of(&service.spec);
     for id in replaced_files(&previous.task, &service.spec.task) {
         use_stored_copy(&mut previous, &id);
     }

@@ -3,7 +3,7 @@
 use super::{
     curl,
     load::{assert_no_request_failed, open_stream, start_wrk},
-    site,
+    site, status,
 };
 use crate::support::{CommandOutput, lab::TestLab, shop::ShopLab, wait_until};
 
@@ -213,4 +213,19 @@ fn the_earlier_release_fails_over_while_its_successor_hangs() {
         assert_rolled_back(&up.join().unwrap(), "node w1 was lost");
     });
     assert_serves(&shop, "one");
+}
+
+#[test]
+fn a_failed_release_does_not_bring_back_a_user_that_it_has_removed() {
+    let shop = one_machine();
+    let route = "{host: shop.test, port: 8000, basic_auth: users}";
+    let file = |fault| web("one", fault, &[]).replace("shop.test:8000", route) + "secrets: {users: {file: users}}";
+    shop.write("users", "stays:a\nleaves:b\n");
+    shop.up(&file("")).ok();
+    assert_eq!(status(&shop, "-u leaves:b http://shop.test/"), "200");
+
+    shop.write("users", "stays:a\n");
+    assert_rolled_back(&shop.up(&file("crash")), "exited (3)");
+    assert_eq!(status(&shop, "-u stays:a http://shop.test/"), "200");
+    assert_eq!(status(&shop, "-u leaves:b http://shop.test/"), "401");
 }
