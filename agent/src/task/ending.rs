@@ -9,7 +9,7 @@ use hoist_proto::{
 
 use super::{
     ObservedContainer, TaskContainer,
-    driver::{NextStep, TaskDriver},
+    driver::{NextStep, PREDECESSOR_POLL_INTERVAL, TaskDriver},
 };
 
 /// How long a task's remaining connections get to finish before its container is stopped.
@@ -127,6 +127,11 @@ impl TaskDriver {
         if self.status.state == TaskState::Remove {
             return NextStep::Wait;
         }
+        // The slot's earlier tasks have had the same container, and must leave the last one time for its requests.
+        if self.status.state.is_final() && self.is_namesake_stopping(task) {
+            return NextStep::Pause(PREDECESSOR_POLL_INTERVAL);
+        }
+
         self.container = self.find_container(task).await;
         self.drain(task).await;
         if let Some(container) = &self.container {

@@ -46,8 +46,12 @@ impl TaskDriver {
     /// Returns whether another task is still stopping the container of this name, which belongs to one task at a time.
     pub(super) fn waits_for_container(&self, task: &Task) -> bool {
         let is_being_cleared = self.worker.clearing().contains(&task.name);
+        is_being_cleared || self.is_namesake_stopping(task)
+    }
+
+    pub(super) fn is_namesake_stopping(&self, task: &Task) -> bool {
         let mut namesakes = self.worker.namesakes(task).into_iter();
-        is_being_cleared || namesakes.any(|(desired, status)| desired > TaskState::Running && !status.state.is_final())
+        namesakes.any(|(desired, status)| desired > TaskState::Running && !status.state.is_final())
     }
 
     /// Returns whether a task has to stop, but the container of its name is another's by now. The last agent may not have
