@@ -77,13 +77,16 @@ pub(crate) async fn run(leader: &Leader) {
         let services: Vec<Arc<Service>> =
             leader.view(|tables| tables.services().iter().filter(|service| follows(service)).cloned().collect());
         next.retain(|id, _| services.iter().any(|service| service.id == *id));
-        for id in services.iter().map(|service| &service.id) {
+
+        // Decided before the first update, so that a project's services get a new version together.
+        let settled: Vec<_> = services.iter().filter(|service| !is_project_changing(leader, service)).collect();
+        for id in settled.iter().map(|service| &service.id) {
             // The checks of other services may have taken a while.
             let Some(service) = leader.view(|tables| tables.services().get(id).cloned()) else { continue };
             let Some(policy) = service.spec.follow.as_deref().filter(|_| follows(&service)) else { continue };
 
             let planned = next.get(id).filter(|next| next.is_for(&service));
-            if planned.is_some_and(|next| next.at > leader.now()) || is_changing(leader, &service) {
+            if planned.is_some_and(|next| next.at > leader.now()) || is_changing(&service) {
                 continue;
             }
 
@@ -157,16 +160,19 @@ async fn store_error(leader: &Leader, service: &Service, error: Option<&String>)
     }
 }
 
-/// Whether the service or its project is in the middle of a release, which has to get its own outcome.
-fn is_changing(leader: &Leader, service: &Service) -> bool {
+fn is_changing(service: &Service) -> bool {
     let state = service.update.as_ref().map(|update| update.state);
+    matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
+}
+
+/// Whether the service's project is in the middle of a release, which has to get its own outcome.
+fn is_project_changing(leader: &Leader, service: &Service) -> bool {
     let project = service.spec.compose.as_ref().map_or("", |origin| &origin.project);
     let newest = leader.view(|tables| tables.revisions_of(project).last().copied().cloned());
 
     // A newer image may be what repairs a release that never finishes.
     let recent = newest.filter(|revision| is_within(revision.meta.created, CHECK_INTERVAL, leader.now()));
-    matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
-        || recent.is_some_and(|revision| revision.outcome() == Some(RevisionOutcome::InProgress))
+    recent.is_some_and(|revision| revision.outcome() == Some(RevisionOutcome::InProgress))
 }
 
 async fn with_timeout<T>(
