@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Json,
     extract::{Path, Request, State},
+    response::{IntoResponse, Response},
 };
 use hoist_image::{Error, PullNames, PullOptions, Reference};
 use hoist_proto::spec::{KeepImage, Node, RelayError, RelayImage, VolumeStepError};
@@ -18,7 +19,10 @@ use crate::{
     ApiState,
     body::JsonBody,
     error::ApiError,
-    proxy::fetch::{self, NodeRequestError},
+    proxy::{
+        fetch::{self, NodeRequestError},
+        to_node, was_forwarded,
+    },
 };
 
 /// A transfer that stalls ends much sooner by itself. The next attempt continues where this one has ended.
@@ -114,6 +118,11 @@ pub async fn relay_on(state: &ApiState, manager: &Node, request: RelayImage) -> 
 pub async fn only_on_node(
     State(state): State<ApiState>,
     Path(node): Path<String>,
-) -> Result<Json<Vec<String>>, ApiError> {
-    Ok(Json(state.control()?.images_only_on(&node)?))
+    request: Request,
+) -> Result<Response, ApiError> {
+    // Nodes report their images to the leader alone.
+    if let Some(leader) = state.member.other_leader().filter(|_| !was_forwarded(&request)) {
+        return to_node(&state, &leader, request).await;
+    }
+    Ok(Json(state.control()?.images_only_on(&node)?).into_response())
 }
