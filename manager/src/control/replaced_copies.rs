@@ -17,7 +17,13 @@ use crate::{
 /// Returns the nodes that are away with the copy of a volume that a restore on this node replaces.
 fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId) -> Vec<NodeId> {
     let is_down = |id: &&NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Down);
-    let down = inventory::holders(tables, name).next_back().filter(|holder| *holder != node).filter(is_down);
+    let mut holders = inventory::holders(tables, name);
+    let in_use = match holders.next_back() {
+        // The node's report of the restored volume may arrive before the restore is recorded.
+        Some(latest) if latest == node => holders.next_back().filter(|other| claims::is_outdated(tables, name, other)),
+        latest => latest,
+    };
+    let down = in_use.filter(is_down);
 
     let claimed = claims::on_source(tables, name).into_iter().map(|record| &record.node);
     let removed = claimed.filter(|id| tables.nodes().get(id).is_none());
@@ -106,5 +112,35 @@ impl ControlApi {
             tx.modify::<ClusterVolume>(&id, forget).map_err(ControlError::from)
         });
         Ok(update.await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hoist_proto::spec::Node;
+
+    use super::*;
+    use crate::{
+        placement::{generations, inventory::InventoryOccasion},
+        testing::TestControlPlane,
+    };
+
+    #[tokio::test]
+    async fn a_restore_replaces_the_lost_copy_also_if_its_node_has_reported_first() {
+        let world = TestControlPlane::new(2).await;
+        let ids: Vec<NodeId> = world.store.view(|tables| tables.nodes().iter().map(|node| node.id.clone()).collect());
+        let [lost, spare] = &ids[..] else { unreachable!() };
+
+        let restore = |tx: &mut Tx<'_>| {
+            inventory::record(tx, lost, &["data".to_owned()], InventoryOccasion::Change)?;
+            tx.modify::<Node>(lost, |node| node.status.state = NodeState::Down)?;
+            inventory::record(tx, spare, &["data".to_owned()], InventoryOccasion::Change)?;
+            generations::record(tx, spare, &[("data".to_owned(), 1)].into())?;
+            note_restored_volume(tx, "data", spare, 1)
+        };
+        world.store.update(restore).await.unwrap();
+
+        let replaced = world.store.view(|tables| tables.volumes().named("data").unwrap().replaced_on.clone());
+        assert_eq!(replaced, std::slice::from_ref(lost));
     }
 }
