@@ -12,7 +12,7 @@ use hoist_proto::spec::VirtualService;
 
 use super::secure::{EncryptedPeerChanges, change_encrypted};
 use super::{NetworkBackend, NetworkCore, bridge, refused, refused_batch};
-use crate::dns::DnsDirectory;
+use crate::dns::NameChange;
 use crate::error::Error;
 use crate::firewall::MeshMachine;
 use crate::key::NodeKey;
@@ -49,6 +49,7 @@ pub(super) struct OverlayTunnel {
 #[derive(Debug, Default)]
 struct PeerChanges {
     steps: Vec<TunnelUpdate>,
+    names: Vec<NameChange>,
     /// Services whose members have changed.
     unbalanced: BTreeSet<String>,
     machines: EncryptedPeerChanges,
@@ -107,10 +108,9 @@ impl OverlayTunnel {
         Ok(())
     }
 
-    fn announce(&mut self, network: &Network, directory: &DnsDirectory, peer: OverlayPeer, changes: &mut PeerChanges) {
+    fn announce(&mut self, peer: OverlayPeer, changes: &mut PeerChanges) {
         if peer.node.is_some() {
-            directory.add_peer(&network.id, &network.spec.name, &peer);
-            directory.set_healthy(&peer.id, peer.serving);
+            changes.names.push(NameChange::Add(peer.clone()));
         }
         if let Some(machine) = self.encrypted_machine(&peer) {
             changes.machines.come.push(machine);
@@ -124,10 +124,9 @@ impl OverlayTunnel {
         self.peers.insert(peer.id.clone(), peer);
     }
 
-    fn withdraw(&mut self, network: &Network, directory: &DnsDirectory, peer: &OverlayPeer, changes: &mut PeerChanges) {
+    fn withdraw(&mut self, peer: &OverlayPeer, changes: &mut PeerChanges) {
         if peer.node.is_some() {
-            directory.remove_peer(&network.id, peer);
-            directory.set_healthy(&peer.id, true);
+            changes.names.push(NameChange::Remove(peer.clone()));
         }
         changes.machines.gone.extend(self.encrypted_machine(peer).map(|(key, _)| key));
         self.told.remove_peer_entries(peer, &mut changes.steps);
@@ -192,6 +191,15 @@ impl InstalledEntries {
             if self.hosts.insert(*address, machine) != Some(machine) {
                 steps.push(TunnelUpdate::Host(*address, machine));
             }
+        }
+    }
+
+    fn needs_entry_removed_by(&self, step: &TunnelUpdate) -> bool {
+        match step {
+            TunnelUpdate::NoForward(mac, _) => self.forwards.contains_key(mac),
+            TunnelUpdate::NoNeighbour(address, _) => self.neighbours.contains_key(address),
+            TunnelUpdate::NoHost(address, _) => self.hosts.contains_key(address),
+            TunnelUpdate::Forward(..) | TunnelUpdate::Neighbour(..) | TunnelUpdate::Host(..) => false,
         }
     }
 
@@ -320,7 +328,7 @@ impl NetworkCore {
         for id in gone {
             if let Some(peer) = tunnel.peers.remove(id) {
                 lost.extend(machine(&peer));
-                tunnel.withdraw(&network, directory, &peer, &mut changes);
+                tunnel.withdraw(&peer, &mut changes);
             }
         }
         for peer in come {
@@ -330,14 +338,20 @@ impl NetworkCore {
             machines.extend(machine(&peer));
             if let Some(before) = tunnel.peers.remove(&peer.id) {
                 lost.extend(machine(&before).filter(|before| machine(&peer) != Some(*before)));
-                tunnel.withdraw(&network, directory, &before, &mut changes);
+                tunnel.withdraw(&before, &mut changes);
             }
-            tunnel.announce(&network, directory, peer, &mut changes);
+            tunnel.announce(peer, &mut changes);
         }
+
+        // The kernel replaces an entry in one step. Removing it first would drop the packets that come in between.
+        changes.steps.retain(|step| !tunnel.told.needs_entry_removed_by(step));
+
         // Add the machines to the encrypted tunnel before anything is sent to them.
         let met = secure.as_mut().map_or(Ok(()), |secure| change_encrypted(secure, &network, &changes.machines));
         let told = send_updates(rtnl, tunnel, &changes.steps)
             .map_err(refused(format!("change the members of network {} on other machines", network.spec.name)));
+        directory.change_peers(&network.id, &network.spec.name, &changes.names);
+
         let told = met.and(told);
         let told = told.and(self.change_machines(&network, &machines, &lost));
         told.and(self.balance(&network.id, &changes.unbalanced))
@@ -372,10 +386,11 @@ impl NetworkCore {
         let Self { networks, directory, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let mut unbalanced = BTreeSet::new();
+        let mut names = Vec::new();
         let (mut withdrawn, mut closed) = (Vec::new(), Vec::new());
         for id in gone {
             if let Some(service) = tunnel.services.remove(id.as_str()) {
-                directory.remove_peer(&network.id, &as_peer(&service));
+                names.push(NameChange::Remove(as_peer(&service)));
                 closed.extend(service.ports.iter().map(|port| (port.protocol, port.published)));
                 withdrawn.extend(service.addresses);
             }
@@ -385,15 +400,17 @@ impl NetworkCore {
                 continue;
             }
             if let Some(before) = tunnel.services.remove(&service.service) {
-                directory.remove_peer(&network.id, &as_peer(&before));
+                names.push(NameChange::Remove(as_peer(&before)));
                 let old = before.ports.iter().map(|port| (port.protocol, port.published));
                 closed.extend(old.filter(|key| !service.ports.iter().any(|p| (p.protocol, p.published) == *key)));
                 withdrawn.extend(before.addresses.into_iter().filter(|a| !service.addresses.contains(a)));
             }
-            directory.add_peer(&network.id, &network.spec.name, &as_peer(&service));
+            names.push(NameChange::Add(as_peer(&service)));
             unbalanced.insert(service.service.to_string());
             tunnel.services.insert(service.service.clone(), service);
         }
+        directory.change_peers(&network.id, &network.spec.name, &names);
+
         let gone = self.unbalance(&network.id, &withdrawn);
         let gone = gone.and(if closed.is_empty() { Ok(()) } else { self.change_mesh_ports(Vec::new(), &closed) });
         gone.and(self.balance(&network.id, &unbalanced))

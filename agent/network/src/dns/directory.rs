@@ -61,6 +61,48 @@ pub(crate) enum DnsLookup {
     Known(Vec<IpAddr>),
 }
 
+/// A change of the names of a service, or of a container on another machine.
+#[derive(Debug)]
+pub(crate) enum NameChange {
+    Add(OverlayPeer),
+    Remove(OverlayPeer),
+}
+
+impl DnsRecords {
+    fn add_peer(&mut self, network: &str, network_name: &str, peer: &OverlayPeer) {
+        let zone = self.zones.entry(network.to_owned()).or_default();
+        network_name.clone_into(&mut zone.network_name);
+
+        let entry = NameOwner { container: peer.id.clone(), addresses: peer.addresses.clone() };
+        for name in &peer.names {
+            zone.names.entry(name.to_ascii_lowercase()).or_default().push(entry.clone());
+        }
+        if let Some(first) = peer.names.first() {
+            zone.addresses.extend(peer.addresses.iter().map(|a| (*a, first.clone())));
+        }
+
+        self.set_healthy(&peer.id, peer.serving);
+    }
+
+    fn remove_peer(&mut self, network: &str, peer: &OverlayPeer) {
+        self.unhealthy.remove(&peer.id);
+
+        let Some(zone) = self.zones.get_mut(network) else { return };
+        zone.remove_names(&peer.names, &peer.id);
+        for address in &peer.addresses {
+            zone.addresses.remove(address);
+        }
+    }
+
+    fn set_healthy(&mut self, container: &str, healthy: bool) {
+        if healthy {
+            self.unhealthy.remove(container);
+        } else {
+            self.unhealthy.insert(container.to_owned());
+        }
+    }
+}
+
 impl NetworkZone {
     fn remove_names(&mut self, names: &[String], container: &str) {
         for name in names {
@@ -146,27 +188,15 @@ impl DnsDirectory {
         }
     }
 
-    /// Adds a container of another machine to a network.
-    pub(crate) fn add_peer(&self, network: &str, network_name: &str, peer: &OverlayPeer) {
+    /// Changes the names that the cluster reports for a network. Queries see all of the changes or none, so a name that
+    /// is removed and added again never stops resolving.
+    pub(crate) fn change_peers(&self, network: &str, network_name: &str, changes: &[NameChange]) {
         let mut state = self.write();
-        let zone = state.zones.entry(network.to_owned()).or_default();
-        network_name.clone_into(&mut zone.network_name);
-        let entry = NameOwner { container: peer.id.clone(), addresses: peer.addresses.clone() };
-        for name in &peer.names {
-            zone.names.entry(name.to_ascii_lowercase()).or_default().push(entry.clone());
-        }
-        if let Some(first) = peer.names.first() {
-            zone.addresses.extend(peer.addresses.iter().map(|a| (*a, first.clone())));
-        }
-    }
-
-    /// Removes a container of another machine from a network.
-    pub(crate) fn remove_peer(&self, network: &str, peer: &OverlayPeer) {
-        let mut state = self.write();
-        let Some(zone) = state.zones.get_mut(network) else { return };
-        zone.remove_names(&peer.names, &peer.id);
-        for address in &peer.addresses {
-            zone.addresses.remove(address);
+        for change in changes {
+            match change {
+                NameChange::Add(peer) => state.add_peer(network, network_name, peer),
+                NameChange::Remove(peer) => state.remove_peer(network, peer),
+            }
         }
     }
 
@@ -176,12 +206,7 @@ impl DnsDirectory {
     }
 
     pub(crate) fn set_healthy(&self, container: &str, healthy: bool) {
-        let mut state = self.write();
-        if healthy {
-            state.unhealthy.remove(container);
-        } else {
-            state.unhealthy.insert(container.to_owned());
-        }
+        self.write().set_healthy(container, healthy);
     }
 
     /// Returns the addresses of a name (`name` or `name.network`, without a final dot) as `container` may see them:

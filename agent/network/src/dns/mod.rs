@@ -13,7 +13,7 @@ mod scope;
 mod server;
 pub(crate) mod socket;
 
-pub(crate) use directory::DnsDirectory;
+pub(crate) use directory::{DnsDirectory, NameChange};
 pub(crate) use forward::upstream_servers;
 pub use keep::{DnsServerSet, DnsSnapshot};
 pub(crate) use scope::ResolverScope;

@@ -285,6 +285,46 @@ fn connections_to_a_lost_task_get_a_second_before_they_are_reset() {
 }
 
 #[test]
+fn members_keep_their_names_and_lose_no_packet_while_they_change() {
+    machine(async |machine| {
+        let other = RemoteTestMachine::new(machine.root.join("other"));
+        let networks = machine.networks().await;
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(), overlay(REMOTE_NODE_IP))).unwrap();
+        let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
+        let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
+        far.serve_udp("0.0.0.0:80");
+
+        let member = |serving| vec![OverlayPeer { serving, ..peer("far", REMOTE_NODE_IP, 3) }];
+        other.on(other.networks.change_peers("wide", vec![peer("near", LOCAL_NODE_IP, 2)], Vec::new())).unwrap();
+        networks.change_peers("wide", member(true), Vec::new()).await.unwrap();
+
+        // `ask_udp` would repeat a lost datagram.
+        let socket = near.run(|| std::net::UdpSocket::bind("0.0.0.0:0").unwrap());
+        socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        let client = std::thread::spawn(move || {
+            for _ in 0..10_000 {
+                socket.send_to(b"?", "10.20.3.3:80").unwrap();
+                socket.recv(&mut [0; 64]).expect("no datagram is lost");
+            }
+            for _ in 0..1000 {
+                assert_eq!(resolve(&near, "far."), "10.20.3.3");
+            }
+        });
+        for serving in [false, true].into_iter().cycle().take_while(|_| !client.is_finished()) {
+            networks.change_peers("wide", member(serving), Vec::new()).await.unwrap();
+        }
+
+        client.join().unwrap();
+
+        networks.change_peers("wide", vec![peer("far", "198.51.100.9", 3)], Vec::new()).await.unwrap();
+        let forwards = run("bridge", "fdb show");
+        assert!(forwards.contains("198.51.100.9") && !forwards.contains(REMOTE_NODE_IP), "it has moved: {forwards}");
+        other.end();
+    });
+}
+
+#[test]
 fn overlay_uses_link_that_appears_after_daemon_start() {
     machine(async |machine| {
         let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
