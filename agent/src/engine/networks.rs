@@ -17,8 +17,15 @@ impl EngineMachine {
     pub(super) async fn ensure_network(&self, network: &ClusterNetwork) -> Result<(), String> {
         let (data_path, own) = self.inner.records.own_addresses(network, &self.inner.node);
         let made = self.inner.resources.ensure_network(network, data_path, &own).await?;
-        if made && network.spans_nodes() {
+        if !network.spans_nodes() {
+            return Ok(());
+        }
+
+        if made {
             self.fill_network(network).await;
+        } else {
+            // The members that came together with the task may still be being added.
+            drop(self.inner.records.lock_network_changes().await);
         }
         Ok(())
     }

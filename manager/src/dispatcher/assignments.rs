@@ -126,6 +126,8 @@ pub(super) async fn feed(
                 let networks = topology::networks_of(tables, &node);
                 mail.follow(topology.networks(), &networks);
                 changes.extend(topology.refresh(tables, networks, stale));
+                // An agent starts a task without waiting for the next message, so the networks' members come first.
+                changes.sort_by_key(is_task_update);
             }
             (changes, index)
         });
@@ -151,6 +153,11 @@ pub(super) async fn feed(
             }
         }
     }
+}
+
+fn is_task_update(change: &AssignmentChange) -> bool {
+    change.action() == assignment_change::Action::Update
+        && matches!(change.item, Some(assignment_change::Item::Task(_)))
 }
 
 fn update(item: assignment_change::Item) -> AssignmentChange {
@@ -314,4 +321,41 @@ fn files(tables: &Tables, task: &Task, set: &mut TaskDependencies) {
 
 fn put<T: Record>(set: &mut TaskDependencies, record: &Arc<T>, mark: u64) {
     set.insert((T::KIND, record.id().to_string()), (mark, T::wrap(record.clone())));
+}
+
+#[cfg(test)]
+mod tests {
+    use hoist_proto::spec::{NetworkMember, Node};
+
+    use super::*;
+    use crate::{dispatcher::router::CommitRouter, testing::TestControlPlane};
+
+    #[tokio::test]
+    async fn members_arrive_before_tasks_and_a_service_has_no_names_before_it_runs() {
+        let world = TestControlPlane::new(1).await;
+        let node = world.store.view(|tables| tables.nodes().iter().next().unwrap().id.clone());
+        world.become_swarm().await;
+        world.store.update(|tx| tx.modify::<Node>(&node, |node| node.address = "192.0.2.1".into())).await.unwrap();
+
+        let router = CommitRouter::default();
+        let (sender, mut messages) = tokio::sync::mpsc::channel(1);
+        tokio::spawn(feed(world.store.clone(), node.clone(), router.open(&node), sender, CancellationToken::new()));
+        messages.recv().await.unwrap();
+
+        let replicas = 2 * MAX_CHANGES_PER_MESSAGE;
+        let services = format!("services: {{ web: {{ image: busybox, scale: {replicas} }} }}");
+        world.up(&format!("{services}\nnetworks: {{ default: {{ driver: overlay }} }}")).await;
+        world.settle().await;
+        tokio::spawn(async move { router.run(world.store, CancellationToken::new()).await });
+
+        let mut received = Vec::new();
+        while !received.iter().any(is_task_update) {
+            received.extend(messages.recv().await.unwrap().changes);
+        }
+        let members = received.into_iter().filter_map(|change| match change.item? {
+            assignment_change::Item::NetworkMember(member) => serde_json::from_slice::<NetworkMember>(&member).ok(),
+            _ => None,
+        });
+        assert_eq!(members.map(|member| member.names.len()).collect::<Vec<_>>(), vec![0; replicas]);
+    }
 }
