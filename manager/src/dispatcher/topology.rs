@@ -9,9 +9,10 @@ use std::{
 
 use hoist_proto::{
     id::{AttachmentId, NetworkId, NodeId, ServiceId, TaskId},
+    label,
     spec::{
-        Attachment, ClusterNetwork, NetworkAddresses, NetworkMember, Node, NodeState, Service, Task, TaskState,
-        VirtualService,
+        Attachment, ClusterNetwork, NetworkAddresses, NetworkMember, Node, NodeState, Service, Task, TaskSpec,
+        TaskState, VirtualService,
     },
     wire::{AssignmentChange, assignment_change},
 };
@@ -349,10 +350,12 @@ fn virtual_service(service: &Service, network: &NetworkId) -> Option<VirtualServ
 }
 
 /// Returns a task as a member of the network. It is a member as soon as it has a node, so that receivers can identify
-/// the source of its packets; its names are added once it is running.
+/// the source of its packets.
 fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMember> {
     let given = on(&task.addresses, network)?;
-    if !holds_addresses(task) || task.status.state < TaskState::Assigned {
+    // The queue has chosen the nodes of all of a job's tasks before the first of them is assigned.
+    let is_placed = task.status.state >= TaskState::Assigned || is_of_job(task);
+    if !holds_addresses(task) || !is_placed {
         return None;
     }
     let mesh = tables.get::<ClusterNetwork>(network)?.spec.ingress;
@@ -360,18 +363,13 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
     let service = tables.services().get(&task.service);
     let behind = service.filter(|service| virtual_service(service, network).is_some());
     let status = &task.status;
-    let runs = status.state == TaskState::Running;
     let is_down = node.status.state == NodeState::Down;
     // A silent node may only have lost its connection to the managers. Its task receives requests as long as no other
     // task can serve them.
     let is_offered =
         task.desired <= TaskState::Running && !((is_down || node.status.late) && is_served_elsewhere(tables, task));
     let takes_requests = is_offered && !(mesh && task.is_on_trial);
-    let mut names = Vec::new();
-    if runs && !mesh {
-        names.push(task.name.clone());
-        names.extend(given.names.iter().filter(|name| **name != task.name).cloned());
-    }
+    let names = if mesh { Vec::new() } else { announced_names(task, service.map(Arc::as_ref), given) };
     Some(NetworkMember {
         id: task.id.to_string(),
         network: network.clone(),
@@ -386,6 +384,26 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
         starting: status.is_awaiting_healthcheck() && takes_requests,
         lost: is_down && !is_offered,
     })
+}
+
+fn is_of_job(task: &Task) -> bool {
+    task.spec.container.labels.contains_key(label::JOB)
+}
+
+/// Returns the names by which other nodes find a task.
+///
+/// The tasks of a job call each other in their first moment, before their nodes have reported the start. So the names of
+/// their ranks are known beforehand. Names that tasks share lead only to running ones.
+fn announced_names(task: &Task, service: Option<&Service>, given: &NetworkAddresses) -> Vec<String> {
+    let is_running = task.status.state == TaskState::Running;
+    if !is_running && !is_of_job(task) {
+        return Vec::new();
+    }
+
+    let has_alias = |spec: &TaskSpec, name| spec.container.networks.iter().any(|one| one.aliases.contains(name));
+    let is_own = |name| has_alias(&task.spec, name) && service.is_some_and(|all| !has_alias(&all.spec.task, name));
+    let others = given.names.iter().filter(|name| **name != task.name && (is_running || is_own(*name)));
+    std::iter::once(&task.name).chain(others).cloned().collect()
 }
 
 /// Whether another task of the service serves on a node that responds.

@@ -27,6 +27,10 @@ const STEP_KEY_FILE: &str = "/.hoist/step-key";
 const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// Time that another container has to start.
 const CONTAINER_START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Times for one attempt to connect. A container that does not exist yet answers nothing, and the kernel would ask
+/// again only after a second, so the first attempts are short.
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
+const MAX_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Variables that differ between containers.
 const PER_CONTAINER_VARIABLES: [&str; 7] = [
     "HOIST_NODE",
@@ -176,15 +180,16 @@ pub struct RemoteTask(TcpStream);
 impl RemoteTask {
     /// Connects to another node, whose container may still be starting.
     pub fn connect(host: &str) -> io::Result<Self> {
-        let until = Instant::now() + CONTAINER_START_TIMEOUT;
+        let began = Instant::now();
         let stream = loop {
+            let timeout = (began.elapsed() / 2).clamp(FIRST_CONNECT_TIMEOUT, MAX_CONNECT_TIMEOUT);
             let connected = resolve::lookup(host).map_err(io::Error::other).and_then(|addresses| {
                 let address = addresses.first().ok_or_else(|| io::Error::other("the host has no address"))?;
-                TcpStream::connect_timeout(&SocketAddr::new(*address, port()), Duration::from_secs(5))
+                TcpStream::connect_timeout(&SocketAddr::new(*address, port()), timeout)
             });
             match connected {
                 Ok(stream) => break stream,
-                Err(error) if Instant::now() > until => return Err(error),
+                Err(error) if began.elapsed() > CONTAINER_START_TIMEOUT => return Err(error),
                 Err(_) => thread::sleep(Duration::from_millis(100)),
             }
         };

@@ -75,15 +75,31 @@ fn snakemake_runs_as_a_job_that_submits_its_steps() {
 #[test]
 fn the_containers_of_a_private_network_find_each_other_by_host_name() {
     let lab = GpuLab::new("");
-    // A node may learn the other container's name only after both have started. The job's time limit ends the wait.
     lab.write(
         "task.sh",
         "mkdir /tmp/www; echo page $SLURM_PROCID >/tmp/www/index.html; httpd -p 8000 -h /tmp/www
          hostname >name.$SLURM_PROCID; until [ -s name.0 ] && [ -s name.1 ]; do sleep 0.1; done
-         until wget -qO got.$SLURM_PROCID http://$(cat name.$((1 - SLURM_PROCID))):8000/; do sleep 0.1; done
+         wget -qO got.$SLURM_PROCID http://$(cat name.$((1 - SLURM_PROCID))):8000/
          until [ -s got.0 ] && [ -s got.1 ]; do sleep 0.1; done",
     );
     let script =
         "srun sh -e task.sh && cat got.0 got.1 && scontrol show hostnames | cmp - $(cat name.? >names; echo names)";
     assert_eq!(lab.sbatch("-p boxed --nodes=2 --exclusive --time=1", script).ok(), "page 1\npage 0\n");
+}
+
+#[test]
+fn a_jobs_first_command_finds_a_task_that_starts_late() {
+    let lab = GpuLab::new("");
+    // Only m1 has the image, so the task on w1 starts seconds later.
+    lab.site.shell("hoist lab slow m1 --rate 500k").ok();
+    lab.write(
+        "task.sh",
+        "for name in job-1-n1 job-1-n2 $MASTER_ADDR; do nslookup -type=a $name. | grep -c ^Name:; done
+         touch asked.$RANK; until [ -e asked.0 ] && [ -e asked.1 ]; do sleep 0.1; done",
+    );
+
+    let found =
+        lab.ann("hoist job run --partition boxed --tasks 2 --gpus 2 -v $HOME:/work -w /work busybox sh task.sh");
+
+    assert_eq!(sorted(&found.ok()), ["0: 1", "0: 1", "0: 1", "1: 1", "1: 1", "1: 1"]);
 }
