@@ -466,20 +466,29 @@ fn send_updates(rtnl: &mut Rtnl, tunnel: &OverlayTunnel, steps: &[TunnelUpdate])
     let mut result = Ok(());
     for steps in steps.chunks(NETLINK_BATCH_SIZE) {
         let mut batch = NetlinkBatch::default();
+        // A separate batch: only a batch's first refusal is reported, and most addresses were never learned.
+        let mut learned = NetlinkBatch::default();
         for step in steps {
             match *step {
                 TunnelUpdate::Forward(mac, node) => batch.set_forward(tunnel, mac, node),
-                TunnelUpdate::NoForward(mac, node) => batch.delete_forward(tunnel, mac, node),
+                TunnelUpdate::NoForward(mac, node) => {
+                    batch.delete_forward(tunnel, mac, node);
+                    // The address's next owner has the same link address, and may be on this machine.
+                    learned.delete_learned(tunnel, mac);
+                }
                 TunnelUpdate::Neighbour(address, mac) => batch.set_neighbour(tunnel, address, mac),
                 TunnelUpdate::NoNeighbour(address, mac) => batch.delete_neighbour(tunnel, address, mac),
                 TunnelUpdate::Host(address, mac) => batch.set_neighbour(bridge, address, mac),
                 TunnelUpdate::NoHost(address, mac) => batch.delete_neighbour(bridge, address, mac),
             }
         }
-        if let Err((_, refusal)) = rtnl.send(batch)
-            && refusal.errno != nix::errno::Errno::ENOENT
-        {
-            result = result.and(Err(refusal));
+
+        for batch in [batch, learned] {
+            if let Err((_, refusal)) = rtnl.send(batch)
+                && refusal.errno != nix::errno::Errno::ENOENT
+            {
+                result = result.and(Err(refusal));
+            }
         }
     }
     result

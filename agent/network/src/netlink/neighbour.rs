@@ -93,6 +93,13 @@ impl NetlinkBatch {
         self.request(libc::RTM_DELNEIGH, 0, &forward(tunnel, mac, machine));
     }
 
+    /// Makes a bridge forget that it has seen a link address on one of its ports.
+    pub(crate) fn delete_learned(&mut self, port: u32, mac: MacAddress) {
+        let mut body = header(FDB_FAMILY, port, 0, libc::NTF_MASTER);
+        AttributeWriter(&mut body).bytes(libc::NDA_LLADDR, &mac.0);
+        self.request(libc::RTM_DELNEIGH, 0, &body);
+    }
+
     /// Sets a neighbour's link address permanently, so that no ARP request is needed.
     pub(crate) fn set_neighbour(&mut self, link: u32, address: IpAddr, mac: MacAddress) {
         self.request(libc::RTM_NEWNEIGH, CREATE_OR_REPLACE, &neighbour(link, address, mac));

@@ -325,6 +325,35 @@ fn members_keep_their_names_and_lose_no_packet_while_they_change() {
 }
 
 #[test]
+fn an_address_that_moves_to_the_callers_machine_is_reached_at_once() {
+    machine(async |machine| {
+        let other = RemoteTestMachine::new(machine.root.join("other"));
+        let networks = machine.networks().await;
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(), overlay(REMOTE_NODE_IP))).unwrap();
+        let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
+        let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
+        far.serve_udp("0.0.0.0:80");
+
+        let is_sent_to_tunnel =
+            || run("bridge", "fdb show").lines().any(|entry| entry.contains(":0a:14:03:03 dev hsv-"));
+        networks.change_peers("wide", vec![peer("far", REMOTE_NODE_IP, 3)], Vec::new()).await.unwrap();
+        other.on(other.networks.change_peers("wide", vec![peer("near", LOCAL_NODE_IP, 2)], Vec::new())).unwrap();
+        near.ask_udp("10.20.3.3:80").unwrap();
+        assert!(is_sent_to_tunnel());
+
+        other.on(other.networks.release("c-far")).unwrap();
+        networks.change_peers("wide", Vec::new(), vec!["task-far".into()]).await.unwrap();
+        assert!(!is_sent_to_tunnel(), "a successor that sends nothing would not be reached");
+
+        let moved = inside(&networks.attach("c-moved", at("far", 3)).await.unwrap().sandbox);
+        moved.serve_text("0.0.0.0:80", "moved");
+        assert_eq!(near.ask("10.20.3.3:80").unwrap(), "moved");
+        other.end();
+    });
+}
+
+#[test]
 fn overlay_uses_link_that_appears_after_daemon_start() {
     machine(async |machine| {
         let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
