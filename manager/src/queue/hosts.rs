@@ -27,8 +27,8 @@ pub(super) struct TaskHosts {
     /// The port on which the containers accept steps, if it is not the usual one.
     pub(super) step_port: Option<u16>,
     service: String,
-    /// Whether the tasks are on a network of the job's own, or on those of their nodes.
-    has_own_network: bool,
+    /// Whether the tasks meet on a network of containers, where their nodes' names do not lead to them.
+    has_task_names: bool,
     is_shared: bool,
     /// The addresses of the job's nodes, by name.
     addresses: Vec<(String, String)>,
@@ -38,9 +38,10 @@ impl TaskHosts {
     /// Chooses the names for tasks on these nodes. `container` is the one that they run, in `service`.
     pub(super) fn new(tables: &Tables, job: &Job, container: &ContainerSpec, service: &str, nodes: &[&NodeId]) -> Self {
         let count = nodes.len();
-        let has_own_network = container.networks.iter().any(|network| network.network == service);
+        let has_task_names =
+            count > 1 && container.network_mode == NetworkMode::Networks && !container.networks.is_empty();
         // Without dots, which programs take for the beginning of a domain.
-        let (names, list) = if has_own_network {
+        let (names, list) = if has_task_names {
             ((1..=count).map(|slot| format!("{service}-n{slot}")).collect(), format!("{service}-n[1-{count}]"))
         } else {
             let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
@@ -57,7 +58,7 @@ impl TaskHosts {
             master_port: own_port.unwrap_or(MASTER_PORT),
             step_port: own_port.filter(|_| count > 1).map(|port| port + 1),
             service: service.to_owned(),
-            has_own_network,
+            has_task_names,
             is_shared,
             addresses: distinct.into_iter().filter_map(|node| address_of(tables, node)).collect(),
         }
@@ -78,7 +79,7 @@ impl TaskHosts {
         let Some(name) = self.names.get(rank) else { return };
         let is_alone =
             matches!(container.network_mode, NetworkMode::Networks | NetworkMode::None) && self.names.len() == 1;
-        if self.has_own_network {
+        if self.has_task_names {
             container.networks.iter_mut().for_each(|network| network.aliases.push(name.clone()));
         } else if is_script && is_alone {
             // A script in a single container finds itself under its node's name.

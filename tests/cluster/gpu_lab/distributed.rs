@@ -103,3 +103,15 @@ fn a_jobs_first_command_finds_a_task_that_starts_late() {
 
     assert_eq!(sorted(&found.ok()), ["0: 1", "0: 1", "0: 1", "1: 1", "1: 1", "1: 1"]);
 }
+
+#[test]
+fn srun_reaches_the_other_node_on_a_network_that_the_script_names() {
+    let lab = GpuLab::new("");
+    lab.root("hoist network create -d overlay --attachable wide").ok();
+    lab.write("job.sh", "#!/bin/sh\n#HOIST --network wide\nsrun hostname\n");
+
+    let names =
+        lab.root("cd /home/ann; sbatch -W -p boxed -N2 --exclusive -t1 -o job.out job.sh >&2; cat job.out").ok();
+
+    assert_eq!(sorted(&names), ["job-1-n1", "job-1-n2"]);
+}
