@@ -291,3 +291,22 @@ fn a_stack_is_deployed_changed_and_removed() {
     assert!(host.hoist(&["stack", "ps", "shop"]).fails(1).contains("nothing found in stack: shop"));
     assert!(wait_until(|| host.hoist(&["ps", "-aq"]).ok().is_empty()), "containers are left");
 }
+
+#[test]
+fn followed_logs_include_the_tasks_that_start_later() {
+    let host = cluster();
+    host.hoist(&["service", "create", "-d", "--init", "--name", "web", "busybox", "sh", "-c", "echo up; sleep 600"])
+        .ok();
+    let log = host.write("followed.log", "");
+    let has_lines = |count| wait_until(|| std::fs::read_to_string(&log).unwrap().lines().count() == count);
+    let output = std::fs::File::create(&log).unwrap();
+    let mut follower =
+        host.command(support::HOIST).args(["service", "logs", "-f", "--raw", "web"]).stdout(output).spawn().unwrap();
+    assert!(has_lines(1));
+
+    host.hoist(&["service", "scale", "-d", "web=20"]).ok();
+
+    assert!(has_lines(20), "{:?}", std::fs::read_to_string(&log));
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+}

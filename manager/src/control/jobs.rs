@@ -266,9 +266,7 @@ impl ControlApi {
             };
             let tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
             let first = tasks.min_by_key(|task| task.slot);
-            // A container that is created but does not run yet has no output to follow.
-            let first = first.filter(|task| task.status.state >= TaskState::Running);
-            let container = first.and_then(|task| task.status.container_id.clone());
+            let container = first.and_then(|task| task.status.followable_container()).map(str::to_owned);
             let status = shown(tables, &job).status;
             let now = self.inner.store.clock().now();
             let quick = status.state == JobState::Running

@@ -407,6 +407,12 @@ impl TaskStatus {
             && matches!(self.health, HealthState::None | HealthState::Healthy)
     }
 
+    /// Returns the container whose output can be followed. Before the start there is none: the log of a container that
+    /// does not run ends at once.
+    pub fn followable_container(&self) -> Option<&str> {
+        self.container_id.as_deref().filter(|_| self.state >= TaskState::Running)
+    }
+
     /// Returns whether the container has exited, and is about to be restarted in place.
     pub fn is_restarting(&self) -> bool {
         self.state == TaskState::Running && self.exit_code.is_some()

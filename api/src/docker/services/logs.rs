@@ -164,7 +164,11 @@ impl ServiceLogRequest {
 
     /// Opens the log of a task's container, unless it is already open or does not exist.
     async fn open(&self, state: &ApiState, task: &Task, known: &mut BTreeSet<TaskId>) -> Option<TaskLogSource> {
-        let container = task.status.container_id.as_ref().filter(|_| !known.contains(&task.id))?;
+        let status = &task.status;
+        let container =
+            if self.options.follow { status.followable_container() } else { status.container_id.as_deref() };
+        let container = container.filter(|_| !known.contains(&task.id))?;
+
         let lines = match (state.engine.logs(container, self.options.clone()).await, &task.node) {
             (Ok(lines), _) => lines.map(|line| line.map_err(io::Error::other)).boxed(),
             (Err(_), None) => return None,

@@ -40,7 +40,7 @@ pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Re
         if !complete {
             let tasks = tasks(cx, job).await?;
             for task in &tasks {
-                let Some(container) = task.status.container_id.clone() else { continue };
+                let Some(container) = task.status.followable_container().map(str::to_owned) else { continue };
                 if !labels.contains_key(&container) {
                     let label = label(task, &tasks);
                     labels.insert(container.clone(), label.clone());
@@ -48,7 +48,8 @@ pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Re
                     readers.spawn(async move { read(&client, &container, label, &options, &to).await });
                 }
             }
-            complete = tasks.iter().all(|task| task.status.container_id.is_some() || task.status.state.is_final());
+            complete =
+                tasks.iter().all(|task| task.status.followable_container().is_some() || task.status.state.is_final());
         }
         let width = labels.values().map(String::len).max().unwrap_or(0);
         if complete && readers.is_empty() {

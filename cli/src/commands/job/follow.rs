@@ -42,8 +42,8 @@ pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
             let several = tasks.iter().any(|other| other.service != task.service);
             cx.printer.say(format!("--- {} {} ---", if several { "job" } else { "task" }, label(task, &tasks)));
         }
-        let Some(container) = task.status.container_id.clone() else {
-            cx.printer.say(format!("task {} has no container yet", task.slot.saturating_sub(1)));
+        let Some(container) = task.status.followable_container().map(str::to_owned) else {
+            cx.printer.say(format!("task {} has not started yet", task.slot.saturating_sub(1)));
             continue;
         };
         let logs = ContainerLogs {
