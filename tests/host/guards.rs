@@ -102,13 +102,18 @@ struct SmallDiskHost(TestHost);
 
 impl SmallDiskHost {
     fn new() -> Self {
+        Self::with_megabytes(48)
+    }
+
+    fn with_megabytes(size: u32) -> Self {
         let mut host = TestHost::new();
         host.kill_daemon();
         let _ = fs::remove_dir_all(host.data_root());
         fs::create_dir(host.data_root()).unwrap();
         let place = host.data_root().display().to_string();
+        let options = format!("size={size}m,nr_inodes=6000");
         // The disk is unmounted together with everything else below the host's directory.
-        run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m,nr_inodes=6000", "small", &place])).ok();
+        run(Command::new("mount").args(["-t", "tmpfs", "-o", &options, "small", &place])).ok();
         host.start_daemon();
         host.busybox();
         Self(host)
@@ -129,7 +134,8 @@ impl SmallDiskHost {
 
 #[test]
 fn images_of_jobs_pass_through_a_disk_that_holds_few_of_them() {
-    let SmallDiskHost(mut host) = SmallDiskHost::new();
+    // What must stay takes 44 MB. If that left less than 30 % free, a collection could remove the newest image at any time.
+    let SmallDiskHost(mut host) = SmallDiskHost::with_megabytes(80);
     let registry = host.registry();
     let config = host.write("daemon.json", r#"{"image-keep-free": "30%"}"#);
     host.restart_with(&["--config-file", config.to_str().unwrap()]);
