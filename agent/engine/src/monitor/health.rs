@@ -18,6 +18,8 @@ const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_CHECK_RETRIES: u32 = 3;
 /// The maximum number of bytes kept of the output.
 const MAX_CHECK_OUTPUT_BYTES: usize = 4096;
+/// The exit codes of a check that ran to its end. The others say that it could not start, or was killed.
+const OWN_EXIT_CODES: std::ops::Range<i32> = 0..126;
 /// The number of results to keep.
 const MAX_KEPT_RESULTS: usize = 5;
 /// For how long a container with a route is checked more often than it asks for, until it has passed.
@@ -54,6 +56,12 @@ impl EngineInner {
         result: HealthResult,
         age: Duration,
     ) {
+        // A check dies with its container. Counting that would get a container replaced that a user has just stopped.
+        let was_cut_off = !OWN_EXIT_CODES.contains(&result.exit_code);
+        if was_cut_off && handle.cell().stopping {
+            return;
+        }
+
         let noted = handle.change(|cell| {
             let health = cell.state.health.get_or_insert_default();
             let before = health.status;
