@@ -42,6 +42,16 @@ fn binary_uses_only_symbols_of_the_oldest_supported_glibc() {
     assert_eq!(missing, []);
 }
 
+/// The linker flags in `.cargo/config.toml` must not weaken what Rust does by default.
+#[test]
+fn binary_is_position_independent_with_full_relro() {
+    let headers = run(Command::new("readelf").args(["--program-headers", "--dynamic", HOIST])).ok();
+
+    for mark in ["GNU_RELRO", "BIND_NOW", " PIE"] {
+        assert!(headers.contains(mark), "no {mark} in {headers}");
+    }
+}
+
 /// This is a single test, because building the packages takes most of the time.
 #[test]
 fn packages_contain_binary_units_completions_and_man_pages() {
