@@ -130,7 +130,7 @@ fn inflate(source: impl BufRead + Send, full: &SyncSender<io::Result<Vec<u8>>>, 
         }
     };
     loop {
-        let mut buffer = emptied.try_recv().unwrap_or_default();
+        let mut buffer = emptied.try_recv().unwrap_or_else(|_| vec![0; BUFFER_BYTES]);
         buffer.resize(BUFFER_BYTES, 0);
         let mut length = 0;
         let result = loop {
