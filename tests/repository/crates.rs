@@ -261,6 +261,7 @@ fn dependencies_are_used() {
         let directory = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
         let code = |places: &[&str]| places.iter().map(|place| sources(&directory.join(place))).collect::<String>();
         let product = code(&["src"]);
+        let development = code(&["tests", "examples", "benches", "fuzz/src"]);
         // Only generated code uses these dependencies.
         let generated = if product.contains("include_proto!") { "prost tonic_prost" } else { "" };
         for dependency in package["dependencies"].as_array().unwrap() {
@@ -268,17 +269,23 @@ fn dependencies_are_used() {
             let name = dependency["rename"].as_str().unwrap_or(name);
             let word = RENAMED_CRATES.iter().find(|(package, _)| *package == name).map_or(name, |(_, word)| word);
             let word = word.replace('-', "_");
-            let code = match dependency["kind"].as_str() {
-                Some("build") => code(&["build.rs"]),
-                Some("dev") => product.clone() + &code(&["tests", "examples", "benches", "fuzz/src"]),
-                _ => product.clone() + generated,
+            let is_used = match dependency["kind"].as_str() {
+                Some("build") => has_word(&code(&["build.rs"]), &word),
+                Some("dev") => has_word(&development, &word) || has_word(&product, &word),
+                _ => has_word(generated, &word) || has_word(&product, &word),
             };
-            if !code.split(|c: char| !c.is_alphanumeric() && c != '_').any(|found| found == word) {
+            if !is_used {
                 unused.push(format!("{} does not use {name}", package["name"].as_str().unwrap()));
             }
         }
     }
     assert!(unused.is_empty(), "{}", unused.join("\n"));
+}
+
+fn has_word(code: &str, word: &str) -> bool {
+    let is_in_word = |c: char| c.is_alphanumeric() || c == '_';
+    code.match_indices(word)
+        .any(|(at, _)| !code[..at].ends_with(is_in_word) && !code[at + word.len()..].starts_with(is_in_word))
 }
 
 /// Returns the text of a file, or of all Rust files in a directory.
