@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(16);
+    pub const NEWEST: Self = Self(17);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -63,6 +63,9 @@ impl Protocol {
     pub const SAFE_RELEASES: Self = Self(16);
     /// The first version whose nodes keep copies of images, and whose managers fetch images for other nodes.
     pub const IMAGE_COPIES: Self = Self(16);
+    /// The first version with maintenance, access logs and stored orders, and whose routes have rules for headers and
+    /// bodies, `forward_auth` and tasks that speak TLS. The proxies of older nodes would ignore these rules.
+    pub const ROUTE_RULES: Self = Self(17);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -121,7 +124,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 16"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 17"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

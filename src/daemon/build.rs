@@ -67,7 +67,7 @@ pub async fn build(
         reason: error.to_string(),
     })?;
     let proxy_settings = hoist_proxy::ProxySettings { dashboard_routes, ..settings.routes.clone() };
-    let proxy = hoist_proxy::Proxy::new(proxy_settings, &roots.run, networks_options.namespace_pin());
+    let proxy = hoist_proxy::Proxy::new(proxy_settings, &roots.data, &roots.run, networks_options.namespace_pin());
     let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
     // The image store and the networks are independent, so open them concurrently.

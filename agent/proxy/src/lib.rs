@@ -22,6 +22,7 @@ mod headers;
 mod limits;
 mod listen;
 mod lock;
+mod log_files;
 mod pool;
 mod process;
 mod server;

@@ -231,11 +231,11 @@ impl TaskPool {
             };
             let is_last_resort = lease.upstream.is_avoided();
             let sent = match self.protocol {
-                RouteProtocol::Http => match lease.upstream.exclusive_connection().await {
+                RouteProtocol::Http | RouteProtocol::Https => match lease.upstream.exclusive_connection().await {
                     Ok(sender) => Ok(lease.connection.insert(sender).try_send_request(request).await),
                     Err(error) => Err((request, error)),
                 },
-                RouteProtocol::H2c => match lease.upstream.shared_connection().await {
+                RouteProtocol::H2c | RouteProtocol::H2 => match lease.upstream.shared_connection().await {
                     Ok(mut sender) => Ok(sender.try_send_request(request).await),
                     Err(error) => Err((request, error)),
                 },

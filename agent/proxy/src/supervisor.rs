@@ -58,6 +58,7 @@ pub struct Proxy(Arc<ProxyInner>);
 struct ProxyInner {
     settings: ProxySettings,
     run_root: PathBuf,
+    log_files: [PathBuf; 2],
     /// The namespace of the containers' networks, if that is not the daemon's.
     namespace: Option<PathBuf>,
     /// `None` until it is known; a proxy of an earlier daemon is left alone until then.
@@ -74,13 +75,19 @@ struct RunningProxy {
 }
 
 impl Proxy {
-    pub fn new(settings: ProxySettings, run_root: &Path, namespace: Option<PathBuf>) -> Self {
+    pub fn new(settings: ProxySettings, data_root: &Path, run_root: &Path, namespace: Option<PathBuf>) -> Self {
         let (table, state) = Default::default();
-        Self(Arc::new(ProxyInner { settings, run_root: run_root.to_owned(), namespace, table, state }))
+        let log_files = crate::log_files::paths(data_root);
+        Self(Arc::new(ProxyInner { settings, log_files, run_root: run_root.to_owned(), namespace, table, state }))
     }
 
     pub fn settings(&self) -> &ProxySettings {
         &self.0.settings
+    }
+
+    /// Returns the files of the access log, which may not exist.
+    pub fn log_files(&self) -> &[PathBuf; 2] {
+        &self.0.log_files
     }
 
     /// Sets what the proxy is to serve.

@@ -7,7 +7,7 @@ pub use ipnet::IpNet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{InvalidLabel, ServiceSpec};
+use super::{ErrorPage, ForwardAuth, InvalidLabel, RouteHeaders, ServiceSpec, TaskVerification};
 
 const MAX_HOST_BYTES: usize = 253;
 const MAX_HOST_LABEL_BYTES: usize = 63;
@@ -36,6 +36,23 @@ pub struct Route {
     /// How long a request waits for a task; `None` means [`Self::DEFAULT_WAIT`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<Duration>,
+    /// Whether HTTP is redirected to HTTPS; `None` leaves that to the host's certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub https_redirect: Option<bool>,
+    #[serde(skip_serializing_if = "RouteHeaders::is_empty")]
+    pub headers: RouteHeaders,
+    /// The most bytes that the body of a request may have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_body: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compress: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forward_auth: Option<ForwardAuth>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify: Option<TaskVerification>,
+    /// The ids of configs with HTML.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub error_pages: BTreeMap<ErrorPage, String>,
 }
 
 /// How the proxy speaks to a task.
@@ -46,6 +63,19 @@ pub enum RouteProtocol {
     Http,
     /// HTTP/2 without TLS, which gRPC needs.
     H2c,
+    Https,
+    /// HTTP/2 with TLS.
+    H2,
+}
+
+impl RouteProtocol {
+    pub fn is_http2(self) -> bool {
+        matches!(self, Self::H2c | Self::H2)
+    }
+
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Https | Self::H2)
+    }
 }
 
 /// Where the certificate of a host comes from.
@@ -96,15 +126,20 @@ impl Route {
         })
     }
 
+    /// Returns whether clients have to send a password or a cookie.
+    pub fn needs_credentials(&self) -> bool {
+        self.basic_auth.is_some() || self.forward_auth.is_some()
+    }
+
     /// Returns the ids of the secrets that the route uses.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
         let certificate = if let RouteTls::Secret(id) = &self.tls { Some(id) } else { None };
-        self.basic_auth.iter().chain(certificate)
+        self.basic_auth.iter().chain(certificate).chain(self.verify.as_ref().map(|verify| &verify.ca))
     }
 
     pub fn secrets_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let certificate = if let RouteTls::Secret(id) = &mut self.tls { Some(id) } else { None };
-        self.basic_auth.iter_mut().chain(certificate)
+        self.basic_auth.iter_mut().chain(certificate).chain(self.verify.as_mut().map(|verify| &mut verify.ca))
     }
 }
 

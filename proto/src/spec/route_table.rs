@@ -26,6 +26,24 @@ pub struct RouteTable {
     /// The services that have no task, and for which a request waits at some proxy.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub awaited: BTreeSet<String>,
+    /// The services that a user has stopped. Their routes keep their rules, and requests do not wait for them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<String>,
+    /// The hosts that are to have HTTPS, but have no certificate yet. They take no credentials over HTTP meanwhile.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaiting_certificate: BTreeSet<String>,
+    /// The hosts in maintenance. A wildcard stands for the requests that its routes take.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub maintenance: BTreeSet<String>,
+    /// The contents of the configs of `error_pages`, by id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pages: BTreeMap<String, String>,
+    /// The contents of the secrets of `verify`, by id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub authorities: BTreeMap<String, SecretText>,
+    /// The nodes that the managers take to be down.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost_nodes: BTreeSet<NodeId>,
 }
 
 /// A service, or a container that has the label of a route.

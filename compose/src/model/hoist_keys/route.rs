@@ -51,6 +51,7 @@ fn route(value: &Value) -> Result<Route, KeyError> {
         wait: settings.read("wait", "a duration from 1s to 1h", |text| {
             compose_duration(text).filter(|wait| (1..=3600).contains(&wait.as_secs()))
         })?,
+        ..Route::default()
     };
     if route.allow.is_empty() && settings.entries.contains_key("allow") {
         return Err(settings.error_at("allow", "the list is empty; remove the key to admit all clients"));
