@@ -3,6 +3,7 @@
 //! [`ContainerSpec`] is used everywhere: the REST API converts Docker's JSON to it, the control plane converts a
 //! compose service to it, and an agent passes it to the engine unchanged.
 
+mod access_stream;
 mod backup;
 mod backup_job;
 mod backup_policy;
@@ -46,6 +47,7 @@ mod volume;
 mod volume_move;
 mod volume_step;
 
+pub use access_stream::*;
 pub use backup::*;
 pub use backup_job::*;
 pub use backup_policy::*;

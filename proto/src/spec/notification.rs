@@ -42,6 +42,9 @@ pub struct Automation {
     /// The certificate and the key of the authority for `tls: local`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_authority: Option<SecretText>,
+    /// The hosts in maintenance.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub maintenance: BTreeSet<String>,
     /// The moves of volumes in progress, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<String, VolumeMove>,
@@ -75,6 +78,7 @@ impl Automation {
             acme: None,
             acme_account: None,
             local_authority: None,
+            maintenance: BTreeSet::new(),
             moves: BTreeMap::new(),
             failed_moves: BTreeMap::new(),
             backup_targets: BTreeMap::new(),
