@@ -169,6 +169,7 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/network/warnings", || get(hoist::network::warnings)),
     here("/hoist/v1/paths", || post(hoist::nodes::paths)),
     here("/hoist/v1/files", || post(hoist::projects::missing_files)),
+    here("/hoist/v1/node/access-log", || post(hoist::access_log::page)),
     here("/hoist/v1/node/claims", || get(hoist::data::own_claims)),
     here("/hoist/v1/node/condition", || get(hoist::node_reports::condition)),
     here("/hoist/v1/node/cpu", || post(hoist::node_reports::cpu)),
@@ -190,6 +191,11 @@ const ROUTES: &[ApiRoute] = &[
         get(hoist::routes::acme).put(hoist::routes::set_acme).delete(hoist::routes::remove_acme)
     }),
     leader("/hoist/v1/routes/authority", || get(hoist::routes::authority)),
+    leader("/hoist/v1/routes/logs", || get(hoist::access_log::of_all_nodes)),
+    leader("/hoist/v1/routes/maintenance", || get(hoist::routes::maintenance)),
+    leader("/hoist/v1/routes/maintenance/{host}", || {
+        put(hoist::routes::begin_maintenance).delete(hoist::routes::end_maintenance)
+    }),
     leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)),
     leader("/hoist/v1/volumes/{name}/move", || post(hoist::volume_moves::start)),
     here("/hoist/v1/volumes/{name}/archive", || {
@@ -360,6 +366,13 @@ mod tests {
         let mut seen = BTreeSet::new();
         let twice: Vec<&str> = ROUTES.iter().map(|route| route.path).filter(|path| !seen.insert(*path)).collect();
         assert!(twice.is_empty(), "{twice:?}: duplicate paths: only the first is ever found");
+    }
+
+    #[test]
+    fn workers_and_unprivileged_users_cannot_read_the_access_log() {
+        for path in ["/hoist/v1/routes/logs", "/hoist/v1/node/access-log"] {
+            assert!(!find(path).unwrap().for_workers, "{path}");
+        }
     }
 
     /// Services own their containers, so only requests that change or remove the container itself stay on its node.

@@ -9,7 +9,7 @@
 //! - [`devices`]: the devices, their activity and their holders; sets devices aside.
 //! - [`distribution`]: brings images to nodes before tasks need them. [`image_copies`]: those that a node holds for others.
 //! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
-//! - [`logs`]: finds lines in the logs of containers.
+//! - [`logs`]: finds lines in the logs of containers. [`access_log`]: the requests that the proxies have answered.
 //! - [`network`]: problems on this machine that keep containers from the network.
 //! - [`node_call`]: asks any node. `data_calls`: the requests about its data.
 //! - [`node_reports`]: the condition and the load of a node.
@@ -22,6 +22,7 @@
 //! - [`run`] and [`exec`]: run a container or a process over one connection, where Docker's clients need several
 //!   requests.
 
+pub mod access_log;
 pub mod backup_targets;
 pub mod backups;
 pub mod build;

@@ -1,17 +1,86 @@
 //! `/hoist/v1/routes`: the hosts that the proxies serve, and where their certificates come from.
 
-use axum::{Json, extract::State as With, http::StatusCode};
-use hoist_proto::spec::{AcmeSettings, RouteSummary};
+use std::{collections::BTreeSet, time::Duration};
 
-use crate::{ApiState, body::JsonBody, error::ApiError, params::QueryParams};
+use axum::{
+    Json,
+    extract::{Path, Request, State as With},
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use hoist_proto::{
+    id::NodeId,
+    spec::{AcmeSettings, RouteSummary},
+};
+
+use crate::{
+    ApiState,
+    body::JsonBody,
+    error::ApiError,
+    params::QueryParams,
+    proxy::{fetch, was_forwarded},
+};
+
+/// How long a page of the dashboard waits for the leader.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /hoist/v1/routes`; with `wait`, once the proxies have had a moment to catch up.
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<RouteSummary>>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams, request: Request) -> Result<Response, ApiError> {
     let control = state.control()?;
-    if params.text("wait").is_some() {
+    let waits = params.text("wait").is_some();
+
+    if let Some(leader) = state.member.other_leader().filter(|_| !was_forwarded(&request)) {
+        return Ok(match routes_of_leader(&state, &leader, waits).await {
+            Some(routes) => Json(routes).into_response(),
+            None => ([(hoist_docker::STALE_HEADER, "true")], Json(control.routes())).into_response(),
+        });
+    }
+
+    if waits {
         control.wait_for_routes().await;
     }
-    Ok(Json(control.routes()))
+    Ok(Json(control.routes()).into_response())
+}
+
+/// Returns the routes as the leader knows them or, if it does not answer soon, as this node does.
+#[hoist_toolbox::boxed]
+pub async fn cluster_routes(state: &ApiState) -> Vec<RouteSummary> {
+    if let Some(leader) = state.member.other_leader()
+        && let Ok(Some(routes)) = tokio::time::timeout(PAGE_TIMEOUT, routes_of_leader(state, &leader, false)).await
+    {
+        return routes;
+    }
+    state.member.control().map(|control| control.routes()).unwrap_or_default()
+}
+
+/// Proxies report to the leader alone.
+async fn routes_of_leader(state: &ApiState, leader: &NodeId, waits: bool) -> Option<Vec<RouteSummary>> {
+    let leader = state.member.control()?.node(leader.as_str()).ok()?;
+    let path = if waits { "/hoist/v1/routes?wait=true" } else { "/hoist/v1/routes" };
+
+    let routes = fetch::json(state, &leader, path).await;
+    routes.inspect_err(|error| tracing::debug!("listing the routes without the leader: {error}")).ok()
+}
+
+/// `GET /hoist/v1/routes/maintenance`: the hosts in maintenance, including those that no route names.
+pub async fn maintenance(With(state): With<ApiState>) -> Result<Json<BTreeSet<String>>, ApiError> {
+    Ok(Json(state.control()?.hosts_in_maintenance()))
+}
+
+/// `PUT /hoist/v1/routes/maintenance/{host}`: returns the nodes that have not confirmed it.
+pub async fn begin_maintenance(
+    With(state): With<ApiState>,
+    Path(host): Path<String>,
+) -> Result<Json<Vec<String>>, ApiError> {
+    Ok(Json(state.control()?.begin_maintenance(&host).await?))
+}
+
+/// `DELETE /hoist/v1/routes/maintenance/{host}`: returns the nodes that have not confirmed it.
+pub async fn end_maintenance(
+    With(state): With<ApiState>,
+    Path(host): Path<String>,
+) -> Result<Json<Vec<String>>, ApiError> {
+    Ok(Json(state.control()?.end_maintenance(&host).await?))
 }
 
 /// `GET /hoist/v1/routes/acme`: the settings, without the key of the external account.

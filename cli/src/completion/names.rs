@@ -1,6 +1,6 @@
 //! Gets the names of existing objects, mostly from the daemon.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use hoist_cli_base::escape::one_line;
 use hoist_docker::dto::container::ContainerListEntry;
@@ -10,7 +10,7 @@ use hoist_docker::dto::network::Network;
 use hoist_docker::dto::node::Node;
 use hoist_docker::dto::service::Service;
 use hoist_docker::dto::volume::{Volume, VolumeList};
-use hoist_proto::spec::{Job, Session};
+use hoist_proto::spec::{Job, RouteSummary, Session};
 use serde::de::DeserializeOwned;
 
 use super::here;
@@ -37,6 +37,7 @@ pub enum CandidateKind {
     Contexts,
     Jobs,
     Sessions,
+    RouteHosts,
     /// `CONTAINER:` for `cp`, which also takes paths.
     ContainerPaths,
     /// All objects that `inspect` can show.
@@ -61,6 +62,7 @@ impl CandidateKind {
             ("VOLUME", _) => Self::Volumes,
             ("SERVICE", _) if matches!(first, "compose" | "up" | "down" | "watch") => Self::ComposeServices,
             ("SERVICE", _) => Self::Services,
+            ("HOST", _) if first == "route" => Self::RouteHosts,
             ("JOB", _) => Self::Jobs,
             ("SESSION", _) if verb != "create" => Self::Sessions,
             ("SRC" | "DEST", _) if commands == ["cp"] || commands == ["container", "cp"] => Self::ContainerPaths,
@@ -111,6 +113,7 @@ async fn ask(kind: CandidateKind, client: &Client) -> NameCandidates {
         CandidateKind::Sessions => {
             named(client, "/hoist/v1/sessions", |one: Session| (one.name, one.state.to_string())).await
         }
+        CandidateKind::RouteHosts => route_hosts(client).await,
         CandidateKind::Images => images(client).await,
         CandidateKind::Networks => named(client, "/networks", |one: Network| (one.name, one.driver)).await,
         CandidateKind::Volumes => volumes(client).await.map(|one| (one.name, one.driver)).collect(),
@@ -143,6 +146,13 @@ async fn named<T: DeserializeOwned>(
     name: impl Fn(T) -> (String, String),
 ) -> NameCandidates {
     client.get(path).answer::<Vec<T>>().await.unwrap_or_default().into_iter().map(name).collect()
+}
+
+/// Returns each host once. One that is in maintenance need not have a route.
+async fn route_hosts(client: &Client) -> NameCandidates {
+    let routed = named(client, "/hoist/v1/routes", |one: RouteSummary| (one.host, one.service)).await;
+    let closed = named(client, "/hoist/v1/routes/maintenance", |host| (host, "in maintenance".to_owned())).await;
+    routed.into_iter().chain(closed).collect::<BTreeMap<_, _>>().into_iter().collect()
 }
 
 async fn volumes(client: &Client) -> impl Iterator<Item = Volume> {

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use hoist_proto::spec::{JobState, NodeState, QueueCaller, Service, ServiceLifecycle, Task, TaskState};
+use hoist_proto::spec::{JobState, NodeState, QueueCaller, RouteSummary, Service, ServiceLifecycle, Task, TaskState};
 
 use super::{
     containers::{self, ContainerRow, times},
@@ -62,6 +62,7 @@ pub async fn all(app: &DashboardApp, session: &BrowserSession) -> Vec<AttentionI
     let mut problems: Vec<AttentionItem> = containers.iter().filter(is_alone).filter_map(of_container).collect();
     problems.extend(failing.into_values());
     problems.extend(of_cluster(app, &services));
+    problems.extend(hoist_api::cluster_routes(&app.state).await.into_iter().filter_map(of_route));
     problems.extend(of_machine(app).await);
     problems.sort_by(|a, b| (a.tone, &a.name).cmp(&(b.tone, &b.name)));
     let with_log = problems.iter_mut().filter(|problem| !problem.container.is_empty()).take(MAX_LOG_EXCERPTS);
@@ -126,6 +127,23 @@ async fn add_lines(app: &DashboardApp, session: &BrowserSession, problem: &mut A
     }
 }
 
+fn of_route(route: RouteSummary) -> Option<AttentionItem> {
+    if route.is_stopped {
+        return None;
+    }
+
+    let not_served = route.proxy_error.map(|why| ("not served", why));
+    let (state, why) = not_served.or(route.certificate_error.map(|why| ("certificate", why)))?;
+    Some(AttentionItem {
+        tone: StatusTone::Bad,
+        name: route.host + &route.path,
+        path: "/routes".into(),
+        state: state.into(),
+        why,
+        ..AttentionItem::default()
+    })
+}
+
 fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -> Vec<AttentionItem> {
     let Some(control) = app.state.member.control() else { return Vec::new() };
     let now = app.state.now();
@@ -156,13 +174,6 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
     for status in [backups.data, backups.drills, backups.targets].concat() {
         if let Some((state, why)) = status.problem {
             let (name, path, state) = (status.title, "/backups".into(), state.into());
-            problems.push(AttentionItem { tone: StatusTone::Bad, name, path, state, why, ..AttentionItem::default() });
-        }
-    }
-    for route in control.routes() {
-        let not_served = route.proxy_error.map(|why| ("not served", why));
-        if let Some((state, why)) = not_served.or(route.certificate_error.map(|why| ("certificate", why))) {
-            let (name, path, state) = (route.host + &route.path, "/routes".into(), state.into());
             problems.push(AttentionItem { tone: StatusTone::Bad, name, path, state, why, ..AttentionItem::default() });
         }
     }

@@ -27,16 +27,21 @@ pub async fn list(
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {
-    let rows = app.state.member.control().map(|control| control.routes()).unwrap_or_default().iter().map(row).collect();
+    let closed = Vec::from_iter(app.state.member.control().iter().flat_map(|control| control.hosts_in_maintenance()));
+    let about = if closed.is_empty() { String::new() } else { format!("In maintenance: {}", closed.join(", ")) };
+
+    let rows = hoist_api::cluster_routes(&app.state).await.iter().map(row).collect();
     let empty = "There are no routes. Give a service a host name with \"x-hoist-route: shop.example.com\".";
     let table = DataTable { noun: "route", columns: ROUTE_COLUMNS, rows, empty }.show(&query);
-    let body = render(&FilteredListPage { title: "Routes", about: "", choices: Vec::new(), table });
+    let body = render(&FilteredListPage { title: "Routes", about: &about, choices: Vec::new(), table });
     app.page(&session, &PageContent { title: "Routes".into(), menu: "/routes", body, ..PageContent::default() })
 }
 
 fn row(route: &RouteSummary) -> TableRow {
     let tone = if route.error().is_some() { StatusTone::Warn } else { StatusTone::Good };
     let state = match route.ready_tasks {
+        _ if route.in_maintenance => TableCell::state(StatusTone::Warn, "in maintenance"),
+        _ if route.is_stopped => TableCell::state(StatusTone::Idle, "stopped"),
         0 if route.is_asleep => TableCell::state(StatusTone::Idle, "asleep"),
         0 => TableCell::state(StatusTone::Bad, "no task is ready"),
         ready => TableCell::state(tone, format!("{} ready", count(ready, "task"))),

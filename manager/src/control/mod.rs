@@ -23,6 +23,7 @@ mod image_queries;
 mod image_waits;
 mod jobs;
 mod limits;
+mod maintenance;
 mod mover;
 mod moves;
 mod networks;
@@ -60,7 +61,7 @@ pub use crate::{
 
 pub use crate::{
     deletion_orders::DeletionOrder,
-    routes::RouteSnapshot,
+    routes::{CertificateNeeds, RouteSnapshot},
     tasks::{SlotContainer, SlotHolders},
 };
 pub use backups::{BackupNodes, BackupOptions, BackupStatus, BackupStatuses, RequestedJobs};

@@ -1,8 +1,11 @@
 //! Routes: host names, HTTPS, and updates that drop no request.
 
 mod certificates;
+mod commands;
 mod load;
+mod mesh;
 mod pebble;
+mod protection;
 mod release_pairs;
 mod releases;
 mod requests;

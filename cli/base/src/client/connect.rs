@@ -116,6 +116,11 @@ impl Client {
         self.autostart.as_ref()
     }
 
+    /// Returns a client for the same daemon that does not start it.
+    pub fn without_autostart(&self) -> Self {
+        Self { autostart: None, ..self.clone() }
+    }
+
     pub fn host(&self) -> &DaemonHost {
         &self.host
     }

@@ -23,7 +23,9 @@ pub(super) async fn print_addresses(context: &Context, project: &Project) -> Res
     let key =
         |route: &RouteSummary| project.services.keys().find(|key| service_name(&project.name, key) == route.service);
     let own: Vec<_> = routes.iter().filter_map(|route| Some((key(route)?, route))).collect();
-    if let Some((route, error)) = own.iter().find_map(|(_, route)| Some((route, route.proxy_error.as_ref()?))) {
+
+    let mut running = own.iter().filter(|(_, route)| !route.is_stopped);
+    if let Some((route, error)) = running.find_map(|(_, route)| Some((route, route.proxy_error.as_ref()?))) {
         if route.serving_nodes == 0 {
             return Err(Failure::new(format!("the services run, but their routes are not served: {error}")));
         }
@@ -31,12 +33,14 @@ pub(super) async fn print_addresses(context: &Context, project: &Project) -> Res
     }
     for (key, route) in own {
         let note = match (route.certificate.as_str(), route.expires) {
+            _ if route.in_maintenance => "  (in maintenance; see hoist route maintenance --help)",
+            _ if route.is_stopped => "  (stopped)",
             ("local", _) => "  (hoist route ca prints the certificate to trust)",
             ("acme", None) => "  (its certificate is being ordered; see hoist route ls)",
             _ => "",
         };
         context.printer.say(format!(" {}  {}{note}", context.printer.paint(key, "1"), route.url));
-        route.certificate_error.iter().for_each(|error| context.printer.warn(error));
+        route.certificate_error.iter().filter(|_| !route.is_stopped).for_each(|error| context.printer.warn(error));
     }
     Ok(())
 }
