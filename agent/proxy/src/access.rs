@@ -1,92 +1,105 @@
-//! Decides who a request's client is, and whether it knows a password.
+//! Enforces the rules of routes. `forward` only takes a request that has passed here.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::IpAddr,
-    sync::Mutex,
+use hoist_toolbox::chain;
+use http::{HeaderValue, Request, StatusCode, Version, header, request::Parts};
+use hyper::body::Incoming;
+
+use crate::{
+    answer::OwnAnswer,
+    body::RequestBody,
+    forward_auth::Verdict,
+    headers::{self, has_token},
+    limits::ClientUsage,
+    origin::Origin,
+    routing::Target,
+    served_route::ServedRoute,
 };
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use hoist_proto::spec::{SecretText, is_bcrypt, parse_passwords};
-use http::{HeaderMap, header};
-use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
-
-use crate::{headers::X_FORWARDED_FOR, lock::lock};
-
-/// Hashes are slow on purpose, so guessing must not take the processors from other requests.
-static HASHING: Semaphore = Semaphore::const_new(1);
-
-/// Returns the client's address: the last one on the way that is not a trusted proxy. `None` if a proxy has not said.
-pub(crate) fn client_address(peer: IpAddr, headers: &HeaderMap, trusts: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
-    let values = headers.get_all(X_FORWARDED_FOR).iter().rev();
-    let mut hops = values.flat_map(|value| value.to_str().unwrap_or_default().rsplit(','));
-    let mut client = peer;
-    while let Some(hop) = hops.next().filter(|_| trusts(client)) {
-        client = hop.trim().parse::<IpAddr>().ok()?.to_canonical();
-    }
-    Some(client)
+/// A request whose client is admitted, with nothing in it that a client must not say.
+pub(crate) struct AdmittedRequest {
+    pub head: Parts,
+    pub body: RequestBody,
+    /// The protocol that the client asks to switch to.
+    pub upgrade: Option<HeaderValue>,
+    /// For the response, as the service of `forward_auth` may have renewed a session.
+    pub new_cookies: Vec<HeaderValue>,
 }
 
-/// The users of a secret of `basic_auth`.
-#[derive(Debug, Default)]
-pub(crate) struct Passwords {
-    users: BTreeMap<String, String>,
-    /// The digest of the password with which each user has last been admitted.
-    verified: Mutex<HashMap<String, [u8; 32]>>,
-}
+pub(crate) async fn admit(
+    target: &Target,
+    origin: &Origin<'_>,
+    client: &ClientUsage,
+    request: Request<Incoming>,
+) -> Result<AdmittedRequest, OwnAnswer> {
+    let (mut head, body) = request.into_parts();
+    let upgrade = headers::upgrade(&head.headers).filter(|_| head.version == Version::HTTP_11);
+    clean_headers(&mut head, target, origin);
 
-impl Passwords {
-    /// A secret that is missing or invalid admits nobody.
-    pub fn new(secret: Option<&SecretText>) -> Self {
-        Self { users: secret.and_then(|secret| parse_passwords(&secret.0).ok()).unwrap_or_default(), ..Self::default() }
+    for served in target.ruling_routes() {
+        check_address(served, origin)?;
+    }
+    let mut new_cookies = Vec::new();
+    for served in target.ruling_routes() {
+        if served.route.needs_credentials() {
+            new_cookies.extend(Box::pin(check_credentials(served, origin, client, &mut head)).await?);
+        }
     }
 
-    pub async fn admit(&self, headers: &HeaderMap) -> bool {
-        let Some((user, password)) = credentials(headers) else { return false };
-        let Some(stored) = self.users.get(&user).cloned() else { return false };
-        // The time that it takes to compare digests says nothing about the password.
-        let digest: [u8; 32] = Sha256::digest(&password).into();
-        if !is_bcrypt(&stored) {
-            return digest == <[u8; 32]>::from(Sha256::digest(&stored));
-        }
-        if lock(&self.verified).get(&user) == Some(&digest) {
-            return true;
-        }
-        let turn = HASHING.acquire().await;
-        let verified = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            bcrypt::verify(password, &stored)
-        })
-        .await;
-        let is_valid = matches!(verified, Ok(Ok(true)));
-        if is_valid {
-            lock(&self.verified).insert(user, digest);
-        }
-        is_valid
+    let limit = target.ruling_routes().filter_map(|served| served.route.max_body).min();
+    Ok(AdmittedRequest { head, body: RequestBody::new(body, limit)?, upgrade, new_cookies })
+}
+
+/// Comes before anything is added, which a client could otherwise remove by naming it in `Connection`.
+fn clean_headers(head: &mut Parts, target: &Target, origin: &Origin<'_>) {
+    let fields = &mut head.headers;
+    let takes_trailers = has_token(fields, header::TE, "trailers");
+    headers::remove_hop_by_hop(fields);
+    for served in target.ruling_routes() {
+        headers::remove_alike(fields, &served.identity_headers);
+    }
+
+    fields.insert(header::HOST, target.host.clone());
+    origin.set_forwarded(fields, &target.host);
+    if takes_trailers {
+        fields.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    if head.version == Version::HTTP_2 {
+        headers::join_cookies(fields);
     }
 }
 
-fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
-    let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
-    let (user, password) = decoded.split_once(':').filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    Some((user.to_owned(), password.to_owned()))
+fn check_address(served: &ServedRoute, origin: &Origin<'_>) -> Result<(), OwnAnswer> {
+    let allowed = &served.route.allow;
+    let is_listed = origin.client.is_some_and(|client| allowed.iter().any(|network| network.contains(&client)));
+    if allowed.is_empty() || is_listed {
+        return Ok(());
+    }
+    Err(OwnAnswer::new(StatusCode::FORBIDDEN, "This address is not admitted").with_page_from(&served.pages))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the cookies for the response.
+async fn check_credentials(
+    served: &ServedRoute,
+    origin: &Origin<'_>,
+    client: &ClientUsage,
+    head: &mut Parts,
+) -> Result<Vec<HeaderValue>, OwnAnswer> {
+    if let Some(passwords) = &served.passwords
+        && !passwords.admit(&head.headers, client).await
+    {
+        let challenge = format!("Basic realm=\"{}\", charset=\"UTF-8\"", served.route.host);
+        let answer = OwnAnswer::new(StatusCode::UNAUTHORIZED, "A password is required");
+        return Err(answer.with_header(header::WWW_AUTHENTICATE, &challenge).with_page_from(&served.pages));
+    }
 
-    #[test]
-    fn only_trusted_proxies_can_name_the_client() {
-        let client = |peer: &str, forwarded: &str| {
-            let headers = HeaderMap::from_iter([(X_FORWARDED_FOR, forwarded.parse().unwrap())]);
-            client_address(peer.parse().unwrap(), &headers, |hop| hop.to_string().starts_with("10."))
-                .map(|client| client.to_string())
-        };
-        assert_eq!(client("192.0.2.1", "198.51.100.1").unwrap(), "192.0.2.1");
-        assert_eq!(client("10.0.0.1", "10.0.0.9, 198.51.100.1, 10.0.0.2").unwrap(), "198.51.100.1");
-        assert_eq!(client("10.0.0.1", "unknown"), None);
+    let Some(gate) = &served.gate else { return Ok(Vec::new()) };
+    match gate.ask(head, origin, served.wait()).await {
+        Ok(Verdict::Admitted { new_cookies }) => Ok(new_cookies),
+        Ok(Verdict::Refused(answer)) => Err(answer),
+        Err(error) => {
+            let why = format!("forward_auth cannot ask service {}: {}", gate.service_name(), chain(&error));
+            served.destination.traffic.record_error(why);
+            Err(OwnAnswer::unavailable("The login service is not available"))
+        }
     }
 }

@@ -8,51 +8,25 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, IoSlice, IoSliceMut},
     mem::MaybeUninit,
-    net::IpAddr,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
 };
 
-use hoist_proto::spec::{IpNet, RouteTable, ServiceLoad};
+use hoist_proto::spec::{RouteTable, ServiceLoad};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
 };
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
+use crate::settings::ProxySettings;
+
 /// The name under which the binary runs as the proxy.
 pub(crate) const PROCESS_NAME: &str = "hoist-proxy";
 const MAX_GREETING_BYTES: usize = 256;
-const MAX_DESCRIPTORS: usize = 4;
+const MAX_DESCRIPTORS: usize = 5;
 
 /// The upper bounds of the histogram of latencies, in seconds.
 pub const LATENCY_BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-
-/// The key `routes` of `daemon.json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ProxySettings {
-    /// `None` means all addresses.
-    pub address: Option<IpAddr>,
-    pub http_port: u16,
-    pub https_port: u16,
-    /// The clients whose `X-Forwarded-*` headers are believed.
-    pub trusted_proxies: Vec<IpNet>,
-    /// The routes to the daemon's dashboard on 127.0.0.1.
-    #[serde(skip)]
-    pub dashboard_routes: Vec<hoist_proto::spec::Route>,
-}
-
-impl Default for ProxySettings {
-    fn default() -> Self {
-        Self {
-            address: None,
-            http_port: 80,
-            https_port: 443,
-            trusted_proxies: Vec::new(),
-            dashboard_routes: Vec::new(),
-        }
-    }
-}
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -78,6 +52,8 @@ pub struct ProxyStatus {
     pub awaited: BTreeSet<String>,
     /// By the name of the service.
     pub services: BTreeMap<String, ServiceTraffic>,
+    /// Why entries of the access log are being lost.
+    pub log_error: Option<String>,
 }
 
 /// The requests to a service since the proxy has started.

@@ -1,143 +1,46 @@
-//! The tasks behind a route, and the connections to them.
+//! The tasks behind a route: which one gets a request, and when it is offered to another.
 
 use std::{
     io,
-    net::SocketAddr,
     sync::{
         Arc, Mutex, Weak,
-        atomic::{
-            AtomicBool, AtomicUsize,
-            Ordering::{Relaxed, SeqCst},
-        },
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
-use hoist_proto::spec::RouteProtocol;
-use hoist_toolbox::chain;
 use http::{Request, Response};
-use hyper::{
-    body::Incoming,
-    client::conn::{http1, http2},
-};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::{
-    net::TcpStream,
-    sync::{Notify, watch},
-};
-use tokio_util::sync::CancellationToken;
+use hyper::body::{Body, Incoming};
+use tokio::sync::{Notify, watch};
 
-use crate::{body::RequestBody, lock::lock};
+use crate::{
+    body::RequestBody,
+    lock::lock,
+    transport::Transport,
+    upstream::{AttemptError, Lease, Reuse, TaskAddress, Upstream},
+};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
-/// How long other tasks are preferred to one that has refused a connection.
-const AVOIDED_FOR: Duration = Duration::from_secs(5);
-/// Shorter than the time after which common servers close a connection: a request that meets that is lost.
-const REUSED_FOR: Duration = Duration::from_millis(1500);
+/// Few, because it may be the request that makes tasks crash.
+const MAX_REPETITIONS: u32 = 2;
 
 /// Why a request has no response.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum SendError {
-    /// No task has accepted it in time, for this reason.
-    Unavailable(String),
-    /// It was sent, so it must not be repeated.
+    #[error("no task has become ready within {} seconds", .0.as_secs_f32())]
+    NoTask(Duration),
+    #[error("cannot connect to port {port}")]
+    Unreachable { port: u16, source: io::Error },
+    #[error("TLS with port {port} has failed")]
+    Tls { port: u16, source: io::Error },
+    #[error(transparent)]
     Failed(hyper::Error),
-}
-
-/// One port of one task.
-#[derive(Debug)]
-pub(crate) struct Upstream {
-    pub task: String,
-    pub address: SocketAddr,
-    open: AtomicUsize,
-    is_draining: AtomicBool,
-    /// Cancelled when requests wait for the task's successor, which may be waiting for the task's streams to end.
-    pub in_the_way: CancellationToken,
-    connections: Mutex<Connections>,
-    news: Arc<Notify>,
-}
-
-#[derive(Debug, Default)]
-struct Connections {
-    /// The most recently used last.
-    idle: Vec<(Instant, http1::SendRequest<RequestBody>)>,
-    shared: Option<http2::SendRequest<RequestBody>>,
-    refused_at: Option<Instant>,
-}
-
-impl Upstream {
-    pub fn has_requests(&self) -> bool {
-        self.open.load(SeqCst) > 0
-    }
-
-    fn is_avoided(&self) -> bool {
-        lock(&self.connections).refused_at.is_some_and(|at| at.elapsed() < AVOIDED_FOR)
-    }
-
-    async fn connect(&self) -> io::Result<TokioIo<TcpStream>> {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await;
-        let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        lock(&self.connections).refused_at = connected.is_err().then(Instant::now);
-        connected.and_then(|stream| stream.set_nodelay(true).map(|()| TokioIo::new(stream)))
-    }
-
-    async fn exclusive_connection(&self) -> io::Result<http1::SendRequest<RequestBody>> {
-        let reused = {
-            let idle = &mut lock(&self.connections).idle;
-            std::iter::from_fn(|| idle.pop()).find(|(since, sender)| sender.is_ready() && since.elapsed() < REUSED_FOR)
-        };
-        if let Some((_, sender)) = reused {
-            return Ok(sender);
-        }
-        let (sender, connection) = http1::handshake(self.connect().await?).await.map_err(io::Error::other)?;
-        tokio::spawn(connection.with_upgrades());
-        Ok(sender)
-    }
-
-    async fn shared_connection(&self) -> io::Result<http2::SendRequest<RequestBody>> {
-        let open = lock(&self.connections).shared.clone().filter(|sender| !sender.is_closed());
-        if let Some(sender) = open {
-            return Ok(sender);
-        }
-        let (sender, connection) =
-            http2::handshake(TokioExecutor::new(), self.connect().await?).await.map_err(io::Error::other)?;
-        tokio::spawn(connection);
-        Ok(lock(&self.connections).shared.insert(sender).clone())
-    }
-}
-
-/// A request's place at a task.
-#[derive(Debug)]
-pub(crate) struct Lease {
-    pub upstream: Arc<Upstream>,
-    connection: Option<http1::SendRequest<RequestBody>>,
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        match self.connection.take().filter(|sender| !sender.is_closed()) {
-            Some(sender) if sender.is_ready() => lock(&self.upstream.connections).idle.push((Instant::now(), sender)),
-            Some(mut sender) => {
-                let upstream = self.upstream.clone();
-                tokio::spawn(async move {
-                    if sender.ready().await.is_ok() {
-                        lock(&upstream.connections).idle.push((Instant::now(), sender));
-                    }
-                });
-            }
-            None => {}
-        }
-        if self.upstream.open.fetch_sub(1, SeqCst) == 1 && self.upstream.is_draining.load(SeqCst) {
-            self.upstream.news.notify_one();
-        }
-    }
 }
 
 /// The tasks of a service at one port. It outlives the tables, so that requests that wait see new tasks.
 #[derive(Debug)]
 pub(crate) struct TaskPool {
-    protocol: RouteProtocol,
+    pub transport: Transport,
     upstreams: watch::Sender<Vec<Arc<Upstream>>>,
     /// The tasks that have left, for as long as they have requests.
     leaving: Mutex<Vec<Weak<Upstream>>>,
@@ -146,9 +49,9 @@ pub(crate) struct TaskPool {
 }
 
 impl TaskPool {
-    pub fn new(protocol: RouteProtocol, news: Arc<Notify>) -> Self {
+    pub fn new(transport: Transport, news: Arc<Notify>) -> Self {
         Self {
-            protocol,
+            transport,
             upstreams: watch::Sender::default(),
             leaving: Mutex::default(),
             turn: AtomicUsize::new(0),
@@ -156,31 +59,28 @@ impl TaskPool {
         }
     }
 
+    pub fn tasks(&self) -> Vec<Arc<Upstream>> {
+        self.upstreams.borrow().clone()
+    }
+
     /// Replaces the tasks, and returns those that have left. These get no further requests.
-    pub fn set_tasks(&self, tasks: impl Iterator<Item = (String, SocketAddr)>) -> Vec<Arc<Upstream>> {
-        let mut left = self.upstreams.borrow().clone();
-        let upstream = |(task, address): (String, SocketAddr)| match left
-            .iter()
-            .position(|known| known.task == task && known.address == address)
-        {
+    pub fn set_tasks(&self, tasks: impl Iterator<Item = TaskAddress>) -> Vec<Arc<Upstream>> {
+        let mut left = self.tasks();
+        let upstream = |task: TaskAddress| match left.iter().position(|known| known.task == task) {
             Some(at) => left.swap_remove(at),
-            None => Arc::new(Upstream {
-                task,
-                address,
-                open: AtomicUsize::new(0),
-                is_draining: AtomicBool::new(false),
-                in_the_way: CancellationToken::new(),
-                connections: Mutex::default(),
-                news: self.news.clone(),
-            }),
+            None => Arc::new(Upstream::new(task, self.news.clone())),
         };
         self.upstreams.send_replace(tasks.map(upstream).collect());
-        left.iter().for_each(|upstream| upstream.is_draining.store(true, SeqCst));
+        left.iter().for_each(|upstream| upstream.begin_draining());
 
         let mut leaving = lock(&self.leaving);
         leaving.retain(|upstream| upstream.strong_count() > 0);
         leaving.extend(left.iter().map(Arc::downgrade));
         left
+    }
+
+    pub fn has_tasks(&self) -> bool {
+        !self.upstreams.borrow().is_empty()
     }
 
     pub fn has_waiting_requests(&self) -> bool {
@@ -194,71 +94,93 @@ impl TaskPool {
         }
     }
 
-    pub fn close_idle_connections(&self) {
-        for upstream in self.upstreams.borrow().iter() {
-            lock(&upstream.connections).idle.retain(|(since, _)| since.elapsed() < REUSED_FOR);
-        }
-    }
-
     /// Chooses the preferred task, or else the one with the fewest requests. The request is counted before the list is
     /// released, so that a task is never reported as drained while one is on its way.
     fn choose(&self, preferred: Option<&str>) -> Option<Lease> {
         let upstreams = self.upstreams.borrow();
         let (later, first) = upstreams.split_at(self.turn.fetch_add(1, Relaxed).checked_rem(upstreams.len())?);
         let rank = |upstream: &&Arc<Upstream>| {
-            (upstream.is_avoided(), Some(&*upstream.task) != preferred, upstream.open.load(Relaxed))
+            (upstream.is_avoided(), Some(&*upstream.task.id) != preferred, upstream.open_requests())
         };
-        let upstream = first.iter().chain(later).min_by_key(rank)?.clone();
-        upstream.open.fetch_add(1, SeqCst);
-        Some(Lease { upstream, connection: None })
+        first.iter().chain(later).min_by_key(rank).map(Upstream::lease)
     }
 
-    /// Sends a request to a task, and waits for one if necessary. It is offered to another one only if nothing of it was sent.
+    async fn wait_for_task(&self, timeout: Duration) {
+        let mut upstreams = self.upstreams.subscribe();
+        // The service may be asleep.
+        self.news.notify_one();
+        let _ = tokio::time::timeout(timeout, upstreams.wait_for(|all| !all.is_empty())).await;
+    }
+
+    /// Sends a request to a task, and waits for one if necessary. It is sent again only if nothing of it has left, or if
+    /// it is idempotent, has no body, and has met a closing connection.
     pub async fn send(
         &self,
         mut request: Request<RequestBody>,
         preferred: Option<&str>,
         wait: Duration,
     ) -> Result<(Response<Incoming>, Lease), SendError> {
-        let (began, mut why) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut failure = SendError::NoTask(wait);
+        let mut repetitions = 0;
+
         while let Some(left) = wait.checked_sub(began.elapsed()) {
             let Some(mut lease) = self.choose(preferred) else {
-                let mut upstreams = self.upstreams.subscribe();
-                // The service may be asleep.
-                self.news.notify_one();
-                let _ = tokio::time::timeout(left, upstreams.wait_for(|all| !all.is_empty())).await;
+                self.wait_for_task(left).await;
                 continue;
             };
+            let port = lease.upstream.task.address.port();
             let is_last_resort = lease.upstream.is_avoided();
-            let sent = match self.protocol {
-                RouteProtocol::Http | RouteProtocol::Https => match lease.upstream.exclusive_connection().await {
-                    Ok(sender) => Ok(lease.connection.insert(sender).try_send_request(request).await),
-                    Err(error) => Err((request, error)),
-                },
-                RouteProtocol::H2c | RouteProtocol::H2 => match lease.upstream.shared_connection().await {
-                    Ok(mut sender) => Ok(sender.try_send_request(request).await),
-                    Err(error) => Err((request, error)),
-                },
+
+            let copy = repeatable_copy(&request).filter(|_| repetitions < MAX_REPETITIONS);
+            let reuse = match repetitions {
+                // An HTTP/2 server announces that it closes a connection.
+                0 if copy.is_some() || self.transport.protocol.is_http2() => Reuse::Any,
+                0 => Reuse::Proven,
+                _ => Reuse::None,
             };
-            let error;
-            (request, error) = match sent {
-                Ok(Ok(response)) => return Ok((response, lease)),
-                Ok(Err(mut failed)) => match failed.take_message() {
-                    Some(request) => (request, io::Error::other(failed.into_error())),
-                    None => return Err(SendError::Failed(failed.into_error())),
-                },
-                Err(unsent) => unsent,
-            };
-            let is_repeated = why
-                .replace(format!("cannot connect to port {}: {}", lease.upstream.address.port(), chain(&error)))
-                .is_some();
-            drop(lease);
-            if is_last_resort || is_repeated {
-                tokio::time::sleep(RECONNECT_DELAY).await;
+
+            match (lease.send(request, &self.transport, reuse).await, copy) {
+                (Ok(response), _) => return Ok((response, lease)),
+                (Err(AttemptError::Dropped(error)), Some(copy)) => {
+                    request = copy;
+                    repetitions += 1;
+                    failure = SendError::Failed(error);
+                }
+                (Err(AttemptError::Dropped(error) | AttemptError::Failed(error)), _) => {
+                    return Err(SendError::Failed(error));
+                }
+                // Waiting does not cure a wrong certificate or protocol.
+                (Err(AttemptError::NotSent(_, source)), _) if is_last_resort && is_from_tls(&source) => {
+                    return Err(SendError::Tls { port, source });
+                }
+                (Err(AttemptError::NotSent(unsent, source)), _) => {
+                    drop(lease);
+                    if is_last_resort || matches!(failure, SendError::Unreachable { .. }) {
+                        tokio::time::sleep(RECONNECT_DELAY).await;
+                    }
+                    request = *unsent;
+                    failure = SendError::Unreachable { port, source };
+                }
             }
         }
-
-        let why = why.unwrap_or_else(|| format!("no task has become ready within {} seconds", wait.as_secs_f32()));
-        Err(SendError::Unavailable(why))
+        Err(failure)
     }
+}
+
+fn is_from_tls(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
+}
+
+fn repeatable_copy(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
+    if !request.method().is_idempotent() || !request.body().is_end_stream() {
+        return None;
+    }
+
+    let mut copy = Request::new(RequestBody::Empty);
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.version_mut() = request.version();
+    *copy.headers_mut() = request.headers().clone();
+    Some(copy)
 }

@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsStr,
+    fs::File,
     io,
     net::{Shutdown, TcpListener},
     os::{
@@ -30,10 +31,14 @@ use tokio::{
 };
 
 use crate::{
+    access_log::AccessLog,
     control::{PROCESS_NAME, ProxyCommand, ProxyStatus, receive_descriptors, send_descriptors, send_line},
+    log_files::LogFiles,
     server::Server,
 };
 
+/// The descriptors from the daemon begin with this many sockets; the files of the log may follow.
+const SOCKETS: usize = 3;
 const NOBODY: u32 = 65534;
 const MAX_WORKER_THREADS: usize = 8;
 /// How often changed counters are reported, idle connections closed, and the root directory checked.
@@ -45,21 +50,28 @@ pub fn run_if_invoked() -> Option<ExitCode> {
     if arguments.next().as_deref() != Some(OsStr::new(PROCESS_NAME)) {
         return None;
     }
-    let (root, namespace) = (PathBuf::from(arguments.next()?), arguments.next().map(PathBuf::from));
+    let root = PathBuf::from(arguments.next()?);
+    let log_bytes = arguments.next()?.to_str()?.parse().ok()?;
+    let namespace = arguments.next().map(PathBuf::from);
+
     let mut daemon = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
-    let result = run(&daemon, &root, namespace.as_deref());
+    let result = run(&daemon, &root, log_bytes, namespace.as_deref());
     if let Err(error) = &result {
         let _ = io::Write::write_all(&mut daemon, error.to_string().as_bytes());
     }
     Some(if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn run(daemon: &UnixStream, root: &Path, namespace: Option<&Path>) -> io::Result<()> {
-    let (identity, descriptors) = receive_descriptors(daemon)?;
+fn run(daemon: &UnixStream, root: &Path, log_bytes: u64, namespace: Option<&Path>) -> io::Result<()> {
+    let (identity, mut descriptors) = receive_descriptors(daemon)?;
+    let log_files: Vec<File> = descriptors.drain(SOCKETS.min(descriptors.len())..).map(File::from).collect();
+    let log = log_files.try_into().ok().map(|files| Arc::new(AccessLog::new(LogFiles::new(files, log_bytes))));
     let [control, http, https] = descriptors.try_into().map_err(|_| io::Error::other("sockets are missing"))?;
+
     let threads = std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
     let owner = unistd::geteuid().as_raw();
-    confine(root, namespace)?;
+    confine(root, log_bytes, namespace)?;
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name(PROCESS_NAME)
@@ -68,19 +80,31 @@ fn run(daemon: &UnixStream, root: &Path, namespace: Option<&Path>) -> io::Result
     let control = std::os::unix::net::UnixListener::from(control);
     control.set_nonblocking(true)?;
     daemon.shutdown(Shutdown::Both)?;
-    let process =
-        ProxyProcess { server: Arc::new(Server::new()?), identity, listeners: [http.into(), https.into()], owner };
-    let result = runtime.block_on(async { process.run(UnixListener::from_std(control)?).await });
+
+    let server = Arc::new(Server::new(log.clone())?);
+    let process = ProxyProcess { server, identity, listeners: [http.into(), https.into()], owner };
+    let result = runtime.block_on(async {
+        let serving = process.run(UnixListener::from_std(control)?);
+        let Some(log) = &log else { return serving.await };
+        tokio::select! {
+            ended = serving => ended.map(|()| log.flush()),
+            () = log.keep_flushing() => Ok(()),
+        }
+    });
     runtime.shutdown_background();
     result
 }
 
 /// Leaves the process without files, and so without the daemon's socket, and without privileges. No other thread may
 /// exist yet.
-fn confine(root: &Path, namespace: Option<&Path>) -> io::Result<()> {
+fn confine(root: &Path, log_bytes: u64, namespace: Option<&Path>) -> io::Result<()> {
     nix::sys::prctl::set_name(c"hoist-proxy")?;
     let most = rustix::process::getrlimit(Resource::Nofile).maximum;
     rustix::process::setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most })?;
+    // Whoever takes the process over must not fill the disk through the log.
+    let largest = Some(log_bytes.min(rustix::process::getrlimit(Resource::Fsize).maximum.unwrap_or(u64::MAX)));
+    rustix::process::setrlimit(Resource::Fsize, Rlimit { current: largest, maximum: largest })?;
+
     if let Some(namespace) = namespace {
         nix::sched::setns(fs_err::File::open(namespace)?.file(), CloneFlags::CLONE_NEWNET)?;
     }
@@ -175,7 +199,7 @@ impl ProxyProcess {
                 () = self.server.has_urgent_news() => {}
                 () = tokio::time::sleep(TICK) => {}
             }
-            let status = Some(self.server.table().status()).filter(|_| is_configured);
+            let status = Some(self.server.status()).filter(|_| is_configured);
             if status != reported {
                 send_line(&mut writer, &status).await?;
                 reported = status;

@@ -1,8 +1,14 @@
 //! Accepts connections, and speaks TLS and HTTP on them.
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use hoist_proto::spec::RouteTable;
+use hoist_link::site::{self, SiteCertificate};
+use hoist_proto::{clock::Timestamp, spec::RouteTable};
 use hyper::service::service_fn;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo},
@@ -15,26 +21,32 @@ use rustls::{
     sign::CertifiedKey,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{Notify, Semaphore, watch},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
+    time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    control::ProxySettings,
-    forward,
+    access_log::AccessLog,
+    client_stream::{ByteStream, ClientStream, Framing},
+    control::ProxyStatus,
     limits::{
-        ClientConnection, Clients, HANDSHAKE_TIMEOUT, MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_STREAMS_PER_CONNECTION,
-        STALL_TIMEOUT,
+        ClientConnection, Clients, HANDSHAKE_TIMEOUT, MAX_CONNECTIONS, MAX_HEADER_BYTES, MAX_HEADER_FIELDS,
+        MAX_STREAMS_PER_CONNECTION, Peer, STALL_TIMEOUT,
     },
+    proxy_protocol,
+    respond::respond,
+    settings::ProxySettings,
     table::ProxyTable,
 };
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long an idle connection has to say goodbye.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// What the proxy holds of an HTTP/2 upload that its task does not read.
+const UPLOAD_WINDOW_BYTES: u32 = 1 << 20;
 
 pub(crate) struct Server {
     table: watch::Sender<Arc<ProxyTable>>,
@@ -46,30 +58,59 @@ pub(crate) struct Server {
     slots: Arc<Semaphore>,
     clients: Arc<Clients>,
     tls: TlsAcceptor,
-    http: auto::Builder<TokioExecutor>,
+    log: Option<Arc<AccessLog>>,
 }
 
 #[derive(Debug)]
-struct CertificateResolver(watch::Receiver<Arc<ProxyTable>>);
+struct CertificateResolver {
+    tables: watch::Receiver<Arc<ProxyTable>>,
+    /// For balancers, which connect by address and check no certificate. It tells scanners no host.
+    nameless: OnceLock<Option<Arc<CertifiedKey>>>,
+}
 
 impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.borrow().certificate(hello.server_name()?)?.key.clone())
+        let table = self.tables.borrow();
+        let certificate_of = |host: &str| Some(table.certificate(host)?.key.clone());
+        if let Some(host) = hello.server_name() {
+            return certificate_of(host);
+        }
+
+        let chosen = table.settings.default_host.as_deref().and_then(certificate_of);
+        chosen.or_else(|| self.nameless.get_or_init(nameless_certificate).clone())
     }
 }
 
+fn nameless_certificate() -> Option<Arc<CertifiedKey>> {
+    let authority = site::new_authority("Hoist", Timestamp::now()).ok()?;
+    let pem = site::issue(&authority, "hoist.invalid", Timestamp::now()).ok()?;
+    Some(SiteCertificate::from_pem(pem.as_bytes()).ok()?.key)
+}
+
+fn http_settings(peer: &Peer) -> auto::Builder<TokioExecutor> {
+    // The streams of a trusted proxy are those of different clients, so one that stalls must not hold up the others.
+    let independent_uploads = if peer.is_trusted { MAX_STREAMS_PER_CONNECTION } else { 1 };
+
+    let mut http = auto::Builder::new(TokioExecutor::new());
+    http.http1().max_buf_size(MAX_HEADER_BYTES as usize).max_headers(MAX_HEADER_FIELDS);
+    http.http2()
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .max_concurrent_streams(MAX_STREAMS_PER_CONNECTION)
+        .initial_stream_window_size(UPLOAD_WINDOW_BYTES)
+        .initial_connection_window_size(UPLOAD_WINDOW_BYTES * independent_uploads);
+    http
+}
+
 impl Server {
-    pub fn new() -> io::Result<Self> {
+    pub fn new(log: Option<Arc<AccessLog>>) -> io::Result<Self> {
         let table = watch::Sender::default();
         let mut tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(CertificateResolver(table.subscribe())));
+            .with_cert_resolver(Arc::new(CertificateResolver { tables: table.subscribe(), nameless: OnceLock::new() }));
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let mut http = auto::Builder::new(TokioExecutor::new());
-        http.http1().max_buf_size(MAX_HEADER_BYTES as usize);
-        http.http2().max_header_list_size(MAX_HEADER_BYTES).max_concurrent_streams(MAX_STREAMS_PER_CONNECTION);
+
         Ok(Self {
             table,
             news: Arc::default(),
@@ -78,12 +119,16 @@ impl Server {
             slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             clients: Arc::default(),
             tls: Arc::new(tls).into(),
-            http,
+            log,
         })
     }
 
     pub fn table(&self) -> Arc<ProxyTable> {
         self.table.borrow().clone()
+    }
+
+    pub fn status(&self) -> ProxyStatus {
+        self.table().status(self.log.as_ref().and_then(|log| log.error()))
     }
 
     pub fn configure(&self, settings: ProxySettings, routes: &RouteTable) {
@@ -105,11 +150,7 @@ impl Server {
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
-            let peer = peer.ip().to_canonical();
-            let is_trusted = self.table.borrow().trusts(peer);
-            if let Some(client) = ClientConnection::admit(&self.clients, peer, is_tls, is_trusted, slot) {
-                tokio::spawn(self.clone().open(stream, Arc::new(client)));
-            }
+            tokio::spawn(self.clone().open(stream, peer.ip().to_canonical(), is_tls, slot));
         }
     }
 
@@ -119,32 +160,44 @@ impl Server {
         let _ = self.slots.acquire_many(MAX_CONNECTIONS as u32).await;
     }
 
-    async fn open(self: Arc<Self>, stream: TcpStream, client: Arc<ClientConnection>) -> io::Result<()> {
-        stream.set_nodelay(true)?;
-        sockopt::set_tcp_user_timeout(&stream, STALL_TIMEOUT.as_millis() as u32)?;
-        sockopt::set_socket_keepalive(&stream, true)?;
-        sockopt::set_tcp_keepidle(&stream, STALL_TIMEOUT)?;
-        if client.is_tls {
-            let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.tls.accept(stream)).await??;
-            self.serve(stream, &client).await;
+    async fn open(
+        self: Arc<Self>,
+        socket: TcpStream,
+        address: IpAddr,
+        is_tls: bool,
+        slot: OwnedSemaphorePermit,
+    ) -> io::Result<()> {
+        socket.set_nodelay(true)?;
+        sockopt::set_tcp_user_timeout(&socket, STALL_TIMEOUT.as_millis() as u32)?;
+        sockopt::set_socket_keepalive(&socket, true)?;
+        sockopt::set_tcp_keepidle(&socket, STALL_TIMEOUT)?;
+
+        let (named, mut stream) = if self.table().settings.takes_proxy_protocol_from(address) {
+            timeout(HANDSHAKE_TIMEOUT, proxy_protocol::read_header(socket)).await??
         } else {
-            self.serve(stream, &client).await;
+            (None, Box::new(socket) as Box<dyn ByteStream>)
+        };
+        let mut peer = Peer::new(named.unwrap_or(address), is_tls, &self.table().settings);
+        peer.is_balanced |= named.is_some();
+        let Some(client) = ClientConnection::admit(&self.clients, peer, slot) else { return Ok(()) };
+
+        if is_tls {
+            stream = Box::new(timeout(HANDSHAKE_TIMEOUT, self.tls.accept(stream)).await??);
         }
+        self.serve(stream, &Arc::new(client)).await;
         Ok(())
     }
 
-    async fn serve(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        client: &Arc<ClientConnection>,
-    ) {
-        let tables = self.table.subscribe();
-        let owned = client.clone();
-        let service = service_fn(move |request| {
-            let (table, client) = (tables.borrow().clone(), owned.clone());
-            async move { Ok::<_, Infallible>(forward::respond(table, client, request).await) }
+    async fn serve(&self, stream: Box<dyn ByteStream>, client: &Arc<ClientConnection>) {
+        let framing = Framing::default();
+        let stream = TokioIo::new(ClientStream::new(stream, framing.clone()));
+        let service = service_fn(|request| {
+            framing.note(&request);
+            respond(self.table(), client.clone(), self.log.clone(), request)
         });
-        let connection = self.http.serve_connection_with_upgrades(TokioIo::new(stream), service);
+
+        let http = http_settings(&client.peer);
+        let connection = http.serve_connection_with_upgrades(stream, service);
         tokio::pin!(connection);
         tokio::select! {
             biased;

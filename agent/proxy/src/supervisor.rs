@@ -1,6 +1,7 @@
 //! The daemon's handle of the proxy process, which only exists while there are routes.
 
 use std::{
+    fs::File,
     io::{self, Read},
     net::TcpListener,
     os::{
@@ -16,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_proto::spec::RouteTable;
+use hoist_proto::spec::{RouteTable, RoutedService};
 use hoist_toolbox::{blocking, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},
@@ -25,10 +26,10 @@ use tokio::{
 };
 
 use crate::{
-    control::{
-        PROCESS_NAME, ProxyCommand, ProxySettings, ProxyStatus, receive_descriptors, send_descriptors, send_line,
-    },
+    control::{PROCESS_NAME, ProxyCommand, ProxyStatus, receive_descriptors, send_descriptors, send_line},
     listen::listener,
+    log_files,
+    settings::ProxySettings,
 };
 
 const CONTROL_SOCKET: &str = "proxy.sock";
@@ -77,7 +78,7 @@ struct RunningProxy {
 impl Proxy {
     pub fn new(settings: ProxySettings, data_root: &Path, run_root: &Path, namespace: Option<PathBuf>) -> Self {
         let (table, state) = Default::default();
-        let log_files = crate::log_files::paths(data_root);
+        let log_files = log_files::paths(data_root);
         Self(Arc::new(ProxyInner { settings, log_files, run_root: run_root.to_owned(), namespace, table, state }))
     }
 
@@ -88,6 +89,11 @@ impl Proxy {
     /// Returns the files of the access log, which may not exist.
     pub fn log_files(&self) -> &[PathBuf; 2] {
         &self.0.log_files
+    }
+
+    /// Returns the services and containers whose routes this node serves.
+    pub fn services(&self) -> Vec<RoutedService> {
+        self.0.table.borrow().as_ref().map(|table| table.services.clone()).unwrap_or_default()
     }
 
     /// Sets what the proxy is to serve.
@@ -168,7 +174,14 @@ impl Proxy {
                 if (&mut reader).take(MAX_STATUS_BYTES).read_until(b'\n', &mut line).await? == 0 {
                     return Err(io::Error::other("the proxy has exited"));
                 }
-                self.0.state.send_replace(ProxyState { status: json::from_slice(&line)?, error: None });
+
+                let status: ProxyStatus = json::from_slice(&line)?;
+                if let Some(error) = &status.log_error
+                    && self.0.state.borrow().status.log_error.is_none()
+                {
+                    tracing::warn!(error, "cannot write the access log of routes");
+                }
+                self.0.state.send_replace(ProxyState { status, error: None });
             }
         };
         tokio::select! {
@@ -201,11 +214,25 @@ impl ProxyInner {
         self.connect().map(Some)
     }
 
-    /// Returns a text that changes with the binary and with the addresses.
+    /// Returns a text that changes with the binary, and with the settings that a process gets at its start.
     fn identity(&self) -> io::Result<String> {
-        let (binary, ProxySettings { address, http_port, https_port, .. }) =
-            (fs_err::metadata("/proc/self/exe")?, &self.settings);
-        Ok(format!("{} {} {} {address:?} {http_port} {https_port}", binary.dev(), binary.ino(), binary.mtime()))
+        let binary = fs_err::metadata("/proc/self/exe")?;
+        let binary = format!("{} {} {}", binary.dev(), binary.ino(), binary.mtime());
+
+        let ProxySettings { address, http_port, https_port, access_log_size, .. } = &self.settings;
+        Ok(format!("{binary} {address:?} {http_port} {https_port} {access_log_size}"))
+    }
+
+    /// Returns both files or none. Sites are served even if their log cannot be written.
+    fn open_log(&self) -> Vec<File> {
+        if !self.settings.has_access_log() {
+            return Vec::new();
+        }
+
+        let opened: io::Result<_> = self.log_files.iter().map(|path| log_files::open(path)).collect();
+        opened
+            .inspect_err(|error| tracing::warn!(%error, "routes are served without an access log"))
+            .unwrap_or_default()
     }
 
     fn connect(&self) -> io::Result<RunningProxy> {
@@ -226,10 +253,15 @@ impl ProxyInner {
         // The proxy accepts only connections of this user.
         let control = UnixListener::bind(&path)?;
         let (mut ours, theirs) = UnixStream::pair()?;
-        send_descriptors(&ours, identity, &[control.as_fd(), http.as_fd(), https.as_fd()])?;
+        let log = self.open_log();
+        let mut descriptors = vec![control.as_fd(), http.as_fd(), https.as_fd()];
+        descriptors.extend(log.iter().map(File::as_fd));
+        send_descriptors(&ours, identity, &descriptors)?;
+
         hoist_runtime::inherit::set_inherited_fds_cloexec()?;
         let mut command = Command::new("/proc/self/exe");
-        command.arg0(PROCESS_NAME).arg(root).args(&self.namespace).env_clear().current_dir("/").process_group(0);
+        command.arg0(PROCESS_NAME).arg(root).arg(self.settings.access_log_size.to_string()).args(&self.namespace);
+        command.env_clear().current_dir("/").process_group(0);
         command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         drop(command);
         let mut answer = String::new();
