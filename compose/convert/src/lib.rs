@@ -244,7 +244,7 @@ fn one_service(
         follow: problems.read_key(service, hoist_keys::UPDATE, |value| hoist_keys::follow(value, pulled)).map(Box::new),
         autoscale: scaling.policy,
         sleep_after: scaling.idle,
-        routes: routes::routes(service, problems),
+        routes: routes::routes(project, service, problems),
         ..ServiceSpec::default()
     };
 

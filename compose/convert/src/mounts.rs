@@ -8,7 +8,7 @@ use hoist_proto::{
 
 use super::{
     ConversionErrors, ConversionInputs, DesiredFile, DesiredProject, DesiredResource, resource_labels,
-    resources::bytes, routes::SECRET_PREFIX, security::first_container,
+    resources::bytes, security::first_container,
 };
 use crate::{host_files, pairs::pairs};
 
@@ -210,8 +210,12 @@ pub(super) fn stored_files(
         .filter(|file| matches!(file.content, FileContent::Stored(_)))
         .map(|file| (file.secret, file.source.clone()))
         .collect();
-    let of_routes = desired.services.iter().flat_map(|service| service.spec.route_secrets());
-    used.extend(of_routes.filter_map(|reference| Some((true, reference.strip_prefix(SECRET_PREFIX)?.to_owned()))));
+    let of_routes = desired.services.iter().flat_map(|service| service.spec.route_files());
+    used.extend(
+        of_routes
+            .filter_map(|reference| reference.split_once(':'))
+            .map(|(kind, key)| (kind == "secret", key.to_owned())),
+    );
     used.sort();
     used.dedup();
     for (secret, key) in used {

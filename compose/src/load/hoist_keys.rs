@@ -78,12 +78,7 @@ fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Re
             };
             Err(KeyError { path: vec![QUEUE.to_owned()], message: message.to_owned() })
         }
-        ROUTE => {
-            hoist_keys::routes(&value)?;
-            let mut secrets = hoist_keys::route_secrets(&value).into_iter();
-            let Some(unknown) = secrets.find(|name| tree.at(["secrets", name]).is_none()) else { return Ok(()) };
-            Err(KeyError { path: vec![ROUTE.to_owned()], message: format!("the secret {unknown:?} is not defined") })
-        }
+        ROUTE => check_routes(tree, &value),
         SEND => hoist_keys::send(&value).map(drop),
         UPDATE => {
             let image = service.get("image").filter(|_| service.get("build").is_none());
@@ -99,6 +94,20 @@ fn check_service_key(tree: &Node, service: &Node, key: &str, value: &Node) -> Re
         }
         _ => Ok(()),
     }
+}
+
+fn check_routes(tree: &Node, routes: &serde_json::Value) -> Result<(), KeyError> {
+    hoist_keys::routes(routes)?;
+
+    for (kind, names) in [("secret", hoist_keys::route_secrets(routes)), ("config", hoist_keys::route_configs(routes))]
+    {
+        let section = format!("{kind}s");
+        if let Some(unknown) = names.iter().find(|name| tree.at([section.as_str(), name.as_str()]).is_none()) {
+            let message = format!("the {kind} {unknown:?} is not defined");
+            return Err(KeyError { path: vec![ROUTE.to_owned()], message });
+        }
+    }
+    Ok(())
 }
 
 fn check_backup(policy: &serde_json::Value) -> Result<(), KeyError> {

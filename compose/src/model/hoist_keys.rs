@@ -14,7 +14,7 @@ use crate::diagnostic::nearest;
 mod route;
 mod volume;
 
-pub use route::{route_secrets, routes};
+pub use route::{route_configs, route_secrets, routes};
 pub use volume::{is_project_policy, is_volume_setting, service_labels, volume_labels};
 
 pub const AS_ME: &str = "x-hoist-as-me";

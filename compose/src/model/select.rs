@@ -83,8 +83,9 @@ impl Project {
             .filter_map(|mount| mount.source.as_ref())
             .collect();
         let building = || services().filter_map(|service| service.build.as_ref());
-        let routes = services().filter_map(|service| service.extensions.get(hoist_keys::ROUTE));
-        let of_routes: Vec<String> = routes.flat_map(hoist_keys::route_secrets).collect();
+        let routes = || services().filter_map(|service| service.extensions.get(hoist_keys::ROUTE));
+        let of_routes: Vec<String> = routes().flat_map(hoist_keys::route_secrets).collect();
+        let pages: Vec<String> = routes().flat_map(hoist_keys::route_configs).collect();
         let secrets: BTreeSet<&String> = services()
             .flat_map(|service| &service.secrets)
             .chain(building().flat_map(|build| &build.secrets))
@@ -92,7 +93,7 @@ impl Project {
             .chain(&of_routes)
             .collect();
         let configs: BTreeSet<&String> =
-            services().flat_map(|service| &service.configs).map(|file| &file.source).collect();
+            services().flat_map(|service| &service.configs).map(|file| &file.source).chain(&pages).collect();
         let models: BTreeSet<&String> = services().flat_map(|service| service.models.keys()).collect();
         let unused = |names: Vec<&String>, used: &BTreeSet<&String>| -> Vec<String> {
             names.into_iter().filter(|name| !used.contains(name)).cloned().collect()

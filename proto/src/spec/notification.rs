@@ -45,6 +45,9 @@ pub struct Automation {
     /// The hosts in maintenance.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub maintenance: BTreeSet<String>,
+    /// By the name of the removed service.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub held_routes: BTreeMap<String, super::HeldRoutes>,
     /// The moves of volumes in progress, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<String, VolumeMove>,
@@ -79,6 +82,7 @@ impl Automation {
             acme_account: None,
             local_authority: None,
             maintenance: BTreeSet::new(),
+            held_routes: BTreeMap::new(),
             moves: BTreeMap::new(),
             failed_moves: BTreeMap::new(),
             backup_targets: BTreeMap::new(),

@@ -169,13 +169,17 @@ impl Route {
     }
 
     pub fn has_address_of(&self, other: &Self) -> bool {
-        self.host == other.host && self.path == other.path
+        self.host == other.host && self.path.eq_ignore_ascii_case(&other.path)
     }
 
     /// Takes the users of the present route at this address, and the certificate that has replaced one from a secret.
+    /// A route without `forward_auth` takes that too.
     pub fn keep_credentials_of(&mut self, present: &[Self]) {
         if let Some(there) = present.iter().find(|there| there.has_address_of(self) && there.basic_auth.is_some()) {
             self.basic_auth.clone_from(&there.basic_auth);
+        }
+        if let Some(there) = present.iter().find(|there| there.has_address_of(self) && self.forward_auth.is_none()) {
+            self.forward_auth.clone_from(&there.forward_auth);
         }
 
         let is_from_secret = |route: &Self| matches!(route.tls, RouteTls::Secret(_));

@@ -131,6 +131,11 @@ impl Route {
         self.basic_auth.is_some() || self.forward_auth.is_some()
     }
 
+    /// Returns whether some clients are refused.
+    pub fn is_protected(&self) -> bool {
+        self.needs_credentials() || !self.allow.is_empty()
+    }
+
     /// Returns the ids of the secrets that the route uses.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
         let certificate = if let RouteTls::Secret(id) = &self.tls { Some(id) } else { None };
@@ -140,6 +145,12 @@ impl Route {
     pub fn secrets_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let certificate = if let RouteTls::Secret(id) = &mut self.tls { Some(id) } else { None };
         self.basic_auth.iter_mut().chain(certificate).chain(self.verify.as_mut().map(|verify| &mut verify.ca))
+    }
+
+    /// Changes the id of every secret and config that the route uses.
+    pub fn change_files(&mut self, mut change: impl FnMut(&mut String)) {
+        self.secrets_mut().for_each(&mut change);
+        self.error_pages.values_mut().for_each(change);
     }
 }
 
@@ -158,9 +169,9 @@ impl ServiceSpec {
         Ok(routes)
     }
 
-    /// Returns the ids of the secrets that the service's routes use.
-    pub fn route_secrets(&self) -> impl Iterator<Item = &String> {
-        self.routes.iter().flat_map(Route::secrets)
+    /// Returns the ids of the secrets and configs that the service's routes use.
+    pub fn route_files(&self) -> impl Iterator<Item = &String> {
+        self.routes.iter().flat_map(|route| route.secrets().chain(route.error_pages.values()))
     }
 }
 
@@ -223,6 +234,8 @@ pub struct RouteSummary {
     pub port: u16,
     pub ready_tasks: usize,
     pub is_asleep: bool,
+    pub is_stopped: bool,
+    pub in_maintenance: bool,
     /// `acme`, `local` or `secret`; empty without HTTPS.
     pub certificate: String,
     pub expires: Option<Timestamp>,

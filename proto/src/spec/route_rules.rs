@@ -89,6 +89,29 @@ pub enum ErrorPage {
 }
 
 impl ErrorPage {
+    pub const ALL: [Self; 7] = [
+        Self::Unauthorized,
+        Self::Forbidden,
+        Self::NotFound,
+        Self::TooLarge,
+        Self::BadGateway,
+        Self::Unavailable,
+        Self::Maintenance,
+    ];
+
+    /// Returns the page's key in `error_pages`.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Unauthorized => "401",
+            Self::Forbidden => "403",
+            Self::NotFound => "404",
+            Self::TooLarge => "413",
+            Self::BadGateway => "502",
+            Self::Unavailable => "503",
+            Self::Maintenance => "maintenance",
+        }
+    }
+
     pub fn of_status(status: u16) -> Option<Self> {
         match status {
             401 => Some(Self::Unauthorized),

@@ -27,6 +27,7 @@ mod request;
 pub mod site;
 mod tls;
 mod token;
+pub mod trusted;
 
 pub use authority::{RootAuthority, TrustedRoot};
 pub use base36::secret;
