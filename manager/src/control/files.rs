@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use hoist_proto::{
     id::{ConfigId, SecretId, ServiceId},
     label::PROJECT,
-    spec::{Config, DriverChoice, FileContent, RecordMeta, Route, Secret, Service},
+    spec::{Config, DriverChoice, FileContent, RecordMeta, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
 
 use super::file_versions::{self, CurrentVersions};
 use super::{ControlApi, ControlError, RegistryAuthFrom, services};
 use crate::marks::REPLACED_LABEL;
-use crate::routes;
+use crate::routes::{self, RouteFiles};
 
 /// Maximum length of a secret's or config's name, in bytes.
 const MAX_NAME_BYTES: usize = 64;
@@ -216,9 +216,15 @@ impl ControlApi {
                             file.content = FileContent::Stored(new_id.to_string());
                         }
                     }
-                    let of_routes = spec.routes.iter_mut().flat_map(Route::secrets_mut);
-                    of_routes.filter(|id| **id == old_id).for_each(|id| *id = new_id.to_string());
-                    routes::check(tx, &[&spec], &[]).map_err(ControlError::Refused)?;
+                    for route in &mut spec.routes {
+                        route.change_files(|id| {
+                            if *id == old_id {
+                                *id = new_id.to_string();
+                            }
+                        });
+                    }
+                    routes::check(RouteFiles::stored(tx), &[&spec])
+                        .map_err(|refusal| ControlError::Refused(refusal.to_string()))?;
                     let changed = services::changed(tx, &service, spec, RegistryAuthFrom::Spec)?;
                     tx.put(changed)?;
                 }
@@ -262,7 +268,7 @@ impl ControlApi {
 pub(super) fn uses(service: &Service, id: &str) -> bool {
     let mut files = service.spec.task.container.files.iter();
     files.any(|file| matches!(&file.content, FileContent::Stored(used) if used == id))
-        || service.spec.route_secrets().any(|used| used == id)
+        || service.spec.route_files().any(|used| used == id)
 }
 
 fn check_size<T: StoredFile>(data: &[u8]) -> Result<(), ControlError> {

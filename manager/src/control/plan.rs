@@ -47,6 +47,8 @@ pub(crate) struct PlanWrites {
     pub(crate) outdated: Vec<TaskId>,
     /// Tasks that do not restart, although a dependency with `restart: true` is recreated.
     pub(crate) undisturbed: Vec<TaskId>,
+    /// Removed services whose routes are no longer held.
+    pub(crate) released_routes: Vec<String>,
     pub(crate) unused_secrets: Vec<SecretId>,
     pub(crate) unused_configs: Vec<ConfigId>,
 }
@@ -162,6 +164,7 @@ pub(crate) fn plan(
     service::plan(&mut planner, &networks, &volumes, &files)?;
     restarting_dependents(&mut planner);
     orphans(&mut planner);
+    held_routes(&mut planner);
     files::unused(&mut planner);
     planner.planned.check(tables)?;
     Ok(planner.planned)
@@ -243,6 +246,18 @@ fn orphans(planner: &mut ProjectPlanner<'_>) {
     }
 }
 
+/// Releases the routes of removed services that return, or are no longer in the file.
+fn held_routes(planner: &mut ProjectPlanner<'_>) {
+    let desired = planner.desired;
+    let returns = |name: &String| desired.services.iter().any(|service| service.spec.name == *name);
+    let is_in_file =
+        |name: &String| desired.known.iter().any(|key| hoist_convert::service_name(&desired.project, key) == *name);
+
+    let held = routes::held::of_project(planner.tables, &desired.project);
+    planner.planned.writes.released_routes =
+        held.into_iter().filter(|name| returns(name) || !is_in_file(name)).collect();
+}
+
 /// Returns the names of a service's containers.
 pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String> {
     let mut names: Vec<String> = tables
@@ -259,7 +274,9 @@ impl PreparedPlan {
     /// Refuses what cannot be carried out, and warns of what is carried out differently than the file asks.
     fn check(&mut self, tables: &Tables) -> Result<(), ControlError> {
         let specs: Vec<_> = self.writes.services.iter().map(|service| &service.spec).collect();
-        routes::check(tables, &specs, &self.writes.secrets).map_err(ControlError::Conflict)?;
+        let files = routes::RouteFiles { tables, new_secrets: &self.writes.secrets, new_configs: &self.writes.configs };
+        routes::check(files, &specs).map_err(|refusal| ControlError::Conflict(refusal.to_string()))?;
+        self.plan.warnings.extend(routes::warnings(tables, &self.plan.project, &specs));
 
         for service in &self.writes.services {
             placement::check_change(tables, service).map_err(ControlError::Precondition)?;
@@ -289,6 +306,7 @@ impl PlanWrites {
         for task in &self.outdated {
             tx.modify::<Task>(task, |task| task.spec_hash = OUTDATED_SPEC_HASH.into())?;
         }
+        routes::held::release(tx, &self.released_routes)?;
         self.unused_secrets.iter().try_for_each(|id| tx.remove::<Secret>(id))?;
         self.unused_configs.iter().try_for_each(|id| tx.remove::<Config>(id))
     }

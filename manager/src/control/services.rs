@@ -9,8 +9,8 @@ use std::sync::Arc;
 use hoist_proto::{
     id::{NodeId, ServiceId},
     spec::{
-        RecordMeta, Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskExplanation, UpdateState,
-        UpdateStatus,
+        RecordMeta, RoutedService, Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskExplanation,
+        UpdateState, UpdateStatus,
     },
 };
 use hoist_scheduler::SchedulerSnapshot;
@@ -55,6 +55,16 @@ impl ControlApi {
         self.inner
             .store
             .view(|tables| tables.services().iter().filter(|service| is_visible_to_clients(service)).cloned().collect())
+    }
+
+    /// Returns the routes that the label of a container must leave alone.
+    pub fn taken_routes(&self) -> Vec<RoutedService> {
+        self.inner.store.view(|tables| {
+            let is_leaving =
+                |name: &str| tables.services().named(name).is_some_and(|service| !is_visible_to_clients(service));
+            let routed = routes::served_services(tables).into_iter().map(|served| served.routed);
+            routed.filter(|routed| !is_leaving(&routed.name)).collect()
+        })
     }
 
     /// Returns a service by its id, name or id prefix.
@@ -274,7 +284,8 @@ fn put_with_revision(tx: &mut Tx<'_>, service: Service, cause: &str) -> Result<(
 }
 
 fn put(tx: &mut Tx<'_>, service: Service) -> Result<(), ControlError> {
-    routes::check(tx, &[&service.spec], &[]).map_err(ControlError::Conflict)?;
+    routes::check(routes::RouteFiles::stored(tx), &[&service.spec])
+        .map_err(|refusal| ControlError::Conflict(refusal.to_string()))?;
     let name = service.spec.name.clone();
     tx.put(service).map_err(|error| match error {
         StoreError::NameTaken { kind: RecordKind::Service, .. } => {

@@ -57,7 +57,7 @@ use crate::{
     device_use::DeviceUsageTracker,
     leader::Leadership,
     placement::inventory::{self, InventoryOccasion},
-    routes::RouteHub,
+    routes::{self, RouteHub},
     tasks::{SlotContainer, SlotHolders, node_name},
 };
 use registration::NodeRegistration;
@@ -433,10 +433,17 @@ impl dispatcher_server::Dispatcher for Dispatcher {
 
     async fn watch_routes(&self, request: Request<WatchRoutesRequest>) -> GrpcResult<Self::WatchRoutesStream> {
         let leads = self.inner.leadership.require()?;
-        self.session_of(&request, &request.get_ref().session_id)?;
+        let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
+        let protocol = self
+            .inner
+            .store
+            .view(|tables| tables.nodes().get(&node).map_or(Protocol::OLDEST, |node| node.description.protocol));
+
         let snapshots = tokio_stream::wrappers::WatchStream::new(self.inner.routes.snapshots());
-        let messages = snapshots.filter_map(|snapshot| {
-            std::future::ready(snapshot.map(|now| Ok(RoutesMessage { table: json(&now.table) })))
+        let messages = snapshots.filter_map(move |snapshot| {
+            std::future::ready(
+                snapshot.map(|now| Ok(RoutesMessage { table: json(&*routes::table_for(&now.table, protocol)) })),
+            )
         });
         Ok(Response::new(Box::pin(messages.take_until(leads.cancelled_owned()))))
     }

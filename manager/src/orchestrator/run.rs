@@ -19,7 +19,7 @@ use hoist_store::{Commit, RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use super::{ReconcileStep, decide, decide::displaced};
-use crate::{claims, marks::REPLACED_LABEL, placement::checkpoints, sweep::SweepTimer, tasks::is_lost};
+use crate::{claims, marks::REPLACED_LABEL, placement::checkpoints, routes, sweep::SweepTimer, tasks::is_lost};
 
 /// Maximum number of steps in one transaction: all steps of a large change would not fit into one entry of the log.
 pub(super) const MAX_STEPS_PER_TRANSACTION: usize = 2000;
@@ -428,6 +428,7 @@ fn is_file_used(tables: &Tables, id: &str) -> bool {
     };
     let mut specs =
         tables.services().iter().flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));
-    specs.any(|spec| has(&spec.task) || spec.route_secrets().any(|used| used == id))
+    specs.any(|spec| has(&spec.task) || spec.route_files().any(|used| used == id))
+        || routes::held::files(tables).any(|used| used == id)
         || tables.tasks().iter().any(|task| has(&task.spec))
 }

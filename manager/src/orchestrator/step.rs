@@ -13,6 +13,7 @@ use hoist_proto::{
 use hoist_store::{StoreError, Tx};
 
 use crate::placement::checkpoints;
+use crate::routes;
 use crate::tasks::skip_allocator;
 
 /// One write, with its cause.
@@ -136,7 +137,8 @@ impl ReconcileStep {
             Self::Service { service, .. } => tx.put(*service).and_then(|()| checkpoints::note_readiness(tx)),
             Self::RemoveService { service, .. } => {
                 pass_dependencies_on(tx, &service)?;
-                tx.remove::<Service>(&service)
+                tx.remove::<Service>(&service)?;
+                routes::held::release_abandoned(tx)
             }
             Self::RemoveNetwork { network, .. } => tx.remove::<ClusterNetwork>(&network),
             Self::RemoveVolume { volume, .. } => tx.remove::<ClusterVolume>(&volume),

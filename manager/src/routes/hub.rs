@@ -9,7 +9,9 @@ use std::{
 use hoist_proto::{
     id::{NodeId, TaskId},
     protocol::Protocol,
-    spec::{Certificate, Node, NodeState, ProxyReport, RouteTable, RoutedService, Secret, Service, Task},
+    spec::{
+        Automation, Certificate, Config, Node, NodeState, ProxyReport, RouteTable, RoutedService, Secret, Service, Task,
+    },
 };
 use hoist_store::{RecordEvent, Store, WatchWakeup};
 use tokio::sync::{Notify, watch};
@@ -95,7 +97,7 @@ impl RouteHub {
         let containers: Vec<RoutedService> =
             self.0.reports.borrow().values().flat_map(|report| report.containers.iter().cloned()).collect();
         let (mut now, index) = store.view_at(|tables, index| (table::snapshot(tables, &containers), index));
-        now.table.awaited = self.awaited_services(&now.table);
+        now.table.awaited = self.awaited_services(&now);
 
         let has_routes = !now.hosts.is_empty();
         self.0.snapshot.send_if_modified(|before| {
@@ -111,10 +113,12 @@ impl RouteHub {
         has_routes
     }
 
-    fn awaited_services(&self, table: &RouteTable) -> BTreeSet<String> {
+    fn awaited_services(&self, RouteSnapshot { table, paused, .. }: &RouteSnapshot) -> BTreeSet<String> {
         let reports = self.0.reports.borrow();
         let unserved = table.services.iter().filter(|service| service.backends.is_empty()).map(|service| &service.name);
-        unserved.filter(|name| reports.values().any(|report| report.awaited.contains(*name))).cloned().collect()
+        // Proxies end the streams of an awaited service to make room for a successor, which these do not get.
+        let replaced = unserved.filter(|name| !table.stopped.contains(*name) && !paused.contains(*name));
+        replaced.filter(|name| reports.values().any(|report| report.awaited.contains(*name))).cloned().collect()
     }
 
     /// Waits until the table meets a condition, and the nodes that respond serve that table. Returns whether they do.
@@ -160,8 +164,15 @@ fn affects_routes(event: &RecordEvent, has_routes: bool) -> bool {
         before.into_iter().chain(after).any(|service| service.spec.task.route_port.is_some())
     } else if let Some((before, after)) = event.of::<Task>() {
         before.into_iter().chain(after).any(|task| task.spec.route_port.is_some())
+    } else if let Some((before, after)) = event.of::<Automation>() {
+        let [before, after] =
+            [before, after].map(|record| record.map(|record| (&record.maintenance, &record.held_routes, &record.acme)));
+        before != after
     } else {
         has_routes
-            && (event.of::<Node>().is_some() || event.of::<Certificate>().is_some() || event.of::<Secret>().is_some())
+            && (event.of::<Node>().is_some()
+                || event.of::<Certificate>().is_some()
+                || event.of::<Secret>().is_some()
+                || event.of::<Config>().is_some())
     }
 }

@@ -1,12 +1,14 @@
 //! Derives the table of the proxies from the records.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::spec::{
-    CertificateIssuer, NetworkMode, Node, NodeState, Route, RouteBackend, RouteTable, RouteTls, RoutedService,
-    SecretText, ServedCertificate, Service, ServiceLifecycle, Task, TaskState,
+    NetworkMode, Node, NodeState, Route, RouteBackend, RouteTable, RouteTls, RoutedService, SecretText, Service,
+    ServiceLifecycle, ServiceMode, Task, TaskState,
 };
 use hoist_store::Tables;
+
+use super::{certificates, conflicts, files::RouteFiles, owners, tls::tls_sources};
 
 /// The routes of the cluster at one time.
 #[derive(Debug, Default, PartialEq)]
@@ -14,59 +16,85 @@ pub struct RouteSnapshot {
     pub table: RouteTable,
     /// All routed hosts, with the source of each one's certificate.
     pub hosts: BTreeMap<String, RouteTls>,
+    /// The services with a paused task.
+    pub(super) paused: BTreeSet<String>,
 }
 
-/// Returns the services that have routes. A stopped one keeps its hosts, but is not served.
-pub(crate) fn routed_services(tables: &Tables) -> impl Iterator<Item = (&Arc<Service>, RoutedService)> {
-    let routed = tables.services().iter().filter(|service| service.spec.task.route_port.is_some());
-    routed.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running).map(|service| {
-        let routes = service.spec.all_routes().unwrap_or_default();
-        let backends = backends(tables, service, &routes);
-        (service, RoutedService { name: service.spec.name.clone(), routes, backends })
-    })
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ServingState {
+    Running,
+    Asleep,
+    /// No task comes until a user asks for one.
+    Stopped,
 }
 
-/// Returns the hosts of routes. If routes of one host differ, one that chooses a source wins.
-pub(crate) fn hosts<'a>(services: impl Iterator<Item = &'a RoutedService>) -> BTreeMap<String, RouteTls> {
-    let mut hosts = BTreeMap::new();
-    for (host, tls) in services.flat_map(|service| &service.routes).flat_map(Route::hosts) {
-        let known = hosts.entry(host.clone()).or_default();
-        if *known == RouteTls::Auto {
-            *known = tls;
-        }
+/// A service as the proxies get it.
+pub(crate) struct ServedService {
+    pub routed: RoutedService,
+    pub state: ServingState,
+}
+
+/// Returns the services that have routes, the oldest first. Their state only decides on their tasks: if their routes were
+/// left out, others would get their requests, without their rules.
+pub(crate) fn served_services(tables: &Tables) -> Vec<ServedService> {
+    let owners = owners::served(tables);
+    let mut served = Vec::new();
+
+    for (owner, routes) in owners.iter().zip(conflicts::settled(&owners)) {
+        let service = tables.services().named(owner.name).filter(|service| owners::is_routed(&service.spec));
+        let running = service.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running);
+        let state = match running {
+            Some(service) if service.spec.is_asleep() => ServingState::Asleep,
+            Some(service) if service.spec.mode != (ServiceMode::Replicated { replicas: 0 }) => ServingState::Running,
+            _ => ServingState::Stopped,
+        };
+
+        let backends = running.map(|service| backends(tables, service, &routes)).unwrap_or_default();
+        served.push(ServedService { routed: RoutedService { name: owner.name.to_owned(), routes, backends }, state });
     }
-    hosts
+    served
 }
 
 /// `containers` are those with routes of their own, which nodes serve by themselves but need certificates for.
 pub(super) fn snapshot(tables: &Tables, containers: &[RoutedService]) -> RouteSnapshot {
-    let services: Vec<RoutedService> = routed_services(tables).map(|(_, routed)| routed).collect();
-    let hosts = hosts(services.iter().chain(containers));
-    let secret =
-        |id: &str| Some(SecretText(String::from_utf8_lossy(&tables.secrets().get(&id.parse().ok()?)?.data).into()));
     let mut table = RouteTable::default();
-    for (host, tls) in &hosts {
-        let record = tables.certificates().named(host);
-        table.challenges.extend(record.and_then(|record| record.challenge.clone()));
-        let served = match tls {
-            RouteTls::Off => None,
-            RouteTls::Secret(id) => secret(id).map(|pem| ServedCertificate { pem, redirects: true }),
-            RouteTls::Auto | RouteTls::Local => record.and_then(|record| record.issued.as_ref()).map(|issued| {
-                ServedCertificate { pem: issued.pem.clone(), redirects: issued.issuer != CertificateIssuer::Local }
-            }),
-        };
-        table.certificates.extend(served.map(|served| (host.clone(), served)));
+    for ServedService { routed, state } in served_services(tables) {
+        if state == ServingState::Stopped {
+            table.stopped.insert(routed.name.clone());
+        }
+        table.services.push(routed);
     }
-    let protected = services.iter().flat_map(|service| &service.routes).filter_map(|route| route.basic_auth.as_ref());
-    table.passwords = protected.filter_map(|id| Some((id.clone(), secret(id)?))).collect();
-    table.services = services;
-    RouteSnapshot { table, hosts }
+
+    let hosts = tls_sources(tables, containers);
+    certificates::fill(tables, &hosts, &mut table);
+    fill_files(RouteFiles::stored(tables), &mut table);
+
+    let lost = tables.nodes().iter().filter(|node| node.status.state == NodeState::Down);
+    table.lost_nodes = lost.map(|node| node.id.clone()).collect();
+    table.maintenance = tables.automation().map(|automation| automation.maintenance.clone()).unwrap_or_default();
+
+    let services = table.services.iter().filter_map(|routed| tables.services().named(&routed.name));
+    let tasks = services.flat_map(|service| tables.tasks_of(&service.id));
+    let paused = tasks.filter(|task| task.desired == TaskState::Running && task.status.is_paused());
+    RouteSnapshot { paused: paused.map(|task| task.service_name.to_string()).collect(), table, hosts }
+}
+
+fn fill_files(files: RouteFiles<'_>, table: &mut RouteTable) {
+    let text = |data: &[u8]| String::from_utf8_lossy(data).into_owned();
+    let secret = |id: &String| Some((id.clone(), SecretText(text(&files.secret(id)?.data))));
+    let routes = || table.services.iter().flat_map(|service| &service.routes);
+
+    table.passwords = routes().filter_map(|route| secret(route.basic_auth.as_ref()?)).collect();
+    table.authorities = routes().filter_map(|route| secret(&route.verify.as_ref()?.ca)).collect();
+
+    let pages: BTreeSet<&String> = routes().flat_map(|route| route.error_pages.values()).collect();
+    table.pages = pages.into_iter().filter_map(|id| Some((id.clone(), text(&files.config(id)?.data)))).collect();
 }
 
 fn backends(tables: &Tables, service: &Service, routes: &[Route]) -> Vec<RouteBackend> {
     let serving =
         tables.tasks_of(&service.id).filter(|task| task.desired == TaskState::Running && task.status.is_serving());
-    let ready = serving.filter(|task| !task.is_on_trial);
+    let ready = serving.filter(|task| !task.is_on_trial && !task.status.is_paused());
     let placed = ready.filter_map(|task| Some((task, tables.nodes().get(task.node.as_ref()?)?)));
 
     let (silent, answering): (Vec<_>, Vec<_>) =

@@ -27,11 +27,11 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("revisions", &["hash", "retry", "sweep", "tasks"]),
         ("image_copies", &["images", "revisions"]),
         ("placement", &["backup_reports", "claims", "marks", "networks", "revisions", "tasks"]),
-        ("routes", &["protocol_version"]),
+        ("routes", &["networks", "protocol_version"]),
         ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
-        ("orchestrator", &["claims", "hash", "marks", "networks", "placement", "retry", "sweep", "tasks"]),
+        ("orchestrator", &["claims", "hash", "marks", "networks", "placement", "retry", "routes", "sweep", "tasks"]),
         ("queue", &["device_use", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
         ("scheduler", &["claims", "placement", "retry", "sweep", "tasks"]),
         // Several managers.

@@ -6,7 +6,7 @@ use hoist_convert::pre_start;
 use hoist_proto::{
     id::{ServiceId, VolumeId},
     spec::{
-        ClaimScope, ClusterClaim, ClusterNetwork, DataKind, DownOptions, ImageRemoval, NodeState, ProjectEvent,
+        ClaimScope, ClusterClaim, ClusterNetwork, DataKind, DownOptions, ImageRemoval, NodeState, ProjectEvent, Route,
         Service, ServiceLifecycle, TaskSpec,
     },
 };
@@ -19,7 +19,7 @@ use crate::control::{
     watch::{OperationFailure, OperationProgress, ProgressWatcher, all_containers_gone, all_gone, out_of_reach},
 };
 use crate::tasks::short_name;
-use crate::{claims, deletion_orders::DeletionOrder, revisions, tasks::node_name};
+use crate::{claims, deletion_orders::DeletionOrder, revisions, routes, tasks::node_name};
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
 const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -93,7 +93,13 @@ impl ControlApi {
 
         let ending = watcher.watch_until(|tables, _| all_containers_gone(tables, &going.services));
         self.follow_ending(&before, events, ending).await?;
-        self.inner.store.update(|tx| revisions::forget_if_gone(tx, name)).await.map_err(ControlError::from)?;
+        let forgotten = self.inner.store.update(|tx| {
+            if options.services.is_empty() {
+                routes::held::release_project(tx, name)?;
+            }
+            revisions::forget_if_gone(tx, name)
+        });
+        forgotten.await.map_err(ControlError::from)?;
         self.remove_resources(&mut going, order, &mut watcher, events).await?;
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
         if options.volumes {
@@ -248,6 +254,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     let services = match chosen(tx, project, &names, &[]) {
         // Volumes left by an earlier `down` still count as a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && has_volumes) => Vec::new(),
+        Err(ControlError::NoSuchProject(_)) if !routes::held::of_project(tx, project).is_empty() => Vec::new(),
         other => other?,
     };
     let stays = |service: &Arc<Service>| {
@@ -267,6 +274,8 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     going.services.extend(unfinished);
     for service in &leaving {
         going.services.insert(service.id.clone());
+        // Other services may stay, if only because the command is interrupted.
+        routes::held::hold(tx, service, Route::is_protected)?;
         if ClaimScope::of_service(&service.spec) != ClaimScope::Everything {
             going.untied.insert(service.id.clone());
         }

@@ -18,6 +18,7 @@ use crate::control::{
     ControlApi, ControlError, EventStream, limits,
     watch::{OperationFailure, all_gone, all_stopped},
 };
+use crate::routes;
 use crate::tasks::{self, release};
 
 /// Returns the project's services with these names, along with the steps that prepare them. Without names, returns all
@@ -230,6 +231,7 @@ impl ControlApi {
                         continue;
                     }
                     going.insert(service.id.clone());
+                    routes::held::hold(tx, &service, |_| true)?;
                     if options.volumes {
                         order.add(service.id.as_str());
                     }

@@ -12,7 +12,7 @@ use hoist_store::Tables;
 
 use super::ProjectPlanner;
 use crate::control::{ControlError, StoredFile, file_versions};
-use crate::revisions;
+use crate::{revisions, routes};
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
 pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, String>, ControlError> {
@@ -103,8 +103,9 @@ pub(super) fn unused(planner: &mut ProjectPlanner<'_>) {
     let specs = services.flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));
     let mut used: BTreeSet<String> = tables.tasks().iter().flat_map(|task| stored(&task.spec)).collect();
     for spec in specs.chain(revisions::restorable(tables, project)) {
-        used.extend(stored(&spec.task).into_iter().chain(spec.route_secrets().cloned()));
+        used.extend(stored(&spec.task).into_iter().chain(spec.route_files().cloned()));
     }
+    used.extend(routes::held::files(tables).cloned());
     let ours = |labels: &BTreeMap<String, String>| labels.get(PROJECT) == Some(project);
     let secrets =
         tables.secrets().iter().filter(|secret| ours(&secret.labels) && !used.contains(&secret.id.to_string()));

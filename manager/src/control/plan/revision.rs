@@ -5,7 +5,7 @@ use hoist_proto::spec::{ServiceLifecycle, ServiceSpec, UpOptions};
 use hoist_store::Tables;
 
 use super::{PlanningFacts, PreparedPlan, ProjectPlanner, orphans, service};
-use crate::{control::ControlError, revisions, tasks::missing_record};
+use crate::{control::ControlError, revisions, routes, tasks::missing_record};
 
 /// Plans that the project has exactly these services again. Its networks and volumes stay as they are.
 pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> Result<PreparedPlan, ControlError> {
@@ -14,6 +14,7 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
     let options = UpOptions { remove_orphans: true, ..UpOptions::default() };
     let mut planned = PreparedPlan::default();
     planned.plan.project = project.to_owned();
+    let held = routes::held::of_project(tables, project);
     for spec in services {
         let there = tables.services().named(&spec.name);
         let runs = |spec: &ServiceSpec| spec.lifecycle == ServiceLifecycle::Running;
@@ -42,6 +43,7 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
             chosen: true,
         };
         let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: &known, planned };
+        planner.planned.writes.released_routes.extend(held.iter().filter(|name| **name == spec.name).cloned());
         service::one(&mut planner, &wanted, spec);
         planned = planner.planned;
 

@@ -7,8 +7,8 @@ use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     protocol::Protocol,
     spec::{
-        FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, Service, ServiceLifecycle,
-        ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, Route, Service,
+        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 use hoist_store::Tables;
@@ -27,7 +27,8 @@ use crate::{
     tasks::{is_on_one_machine, newest_by_slot, release::is_unproven},
 };
 
-const DEFAULT_ROUTE_PORT: u16 = 80;
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
 
 /// Marks the id of a mounted image among the things that a task is bound to.
 pub(super) const MOUNTED_IMAGE_PREFIX: &str = "image ";
@@ -192,32 +193,43 @@ fn bind(
     }
 }
 
-/// Gives the routes the ids of their secrets, and the image's port if the file names none.
+/// Gives the routes the ids of their secrets and configs, and the image's port if the file names none.
 fn bind_routes(
     planner: &ProjectPlanner<'_>,
     spec: &mut ServiceSpec,
     files: &BTreeMap<String, String>,
 ) -> Result<(), String> {
-    let present = planner.tables.services().named(&spec.name).and_then(|there| there.spec.task.route_port);
+    let present =
+        planner.tables.services().named(&spec.name).and_then(|there| there.spec.all_routes().ok()).unwrap_or_default();
+    let exposed = planner.known.exposed_ports.get(&spec.task.container.image).map(Vec::as_slice);
+
     for route in &mut spec.routes {
-        route.secrets_mut().for_each(|reference| *reference = files.get(reference).cloned().unwrap_or_default());
+        route.change_files(|reference| *reference = files.get(reference).cloned().unwrap_or_default());
         if route.port == 0 {
-            route.port = match planner.known.exposed_ports.get(&spec.task.container.image).map(Vec::as_slice) {
-                Some([only]) => *only,
-                // This manager need not have the image of a service that stays as it is.
-                None => present.unwrap_or(DEFAULT_ROUTE_PORT),
-                Some([]) => DEFAULT_ROUTE_PORT,
-                Some(several) if several.contains(&DEFAULT_ROUTE_PORT) => DEFAULT_ROUTE_PORT,
-                Some(_) => {
-                    let (name, host) = (&spec.name, &route.host);
-                    return Err(format!(
-                        "the image of service {name} exposes several ports; name one in its route, as in {host}:8000"
-                    ));
-                }
-            };
+            route.port = default_port(route, exposed, &present).ok_or_else(|| {
+                format!(
+                    "the image of service {} exposes several ports; name one in its route, as in {}:8000",
+                    spec.name, route.host
+                )
+            })?;
         }
     }
     routes::prepare(planner.tables, spec)
+}
+
+fn default_port(route: &Route, exposed: Option<&[u16]>, present: &[Route]) -> Option<u16> {
+    let has_tls = route.protocol.has_tls();
+    let usual = if has_tls { HTTPS_PORT } else { HTTP_PORT };
+
+    match exposed {
+        // This manager need not have the image of a service that stays as it is.
+        None => {
+            Some(present.iter().find(|there| there.protocol.has_tls() == has_tls).map_or(usual, |there| there.port))
+        }
+        Some([] | [HTTP_PORT]) => Some(usual),
+        Some([only]) => Some(*only),
+        Some(several) => several.contains(&usual).then_some(usual),
+    }
 }
 
 /// Returns whether another service refers to this one's first container, whose name must then be known in advance.

@@ -24,6 +24,8 @@ pub(super) fn keep_route_credentials(
                 *id = current.id.to_string();
             }
         }
+        // The tasks get their earlier certificates back, which need the earlier authority.
+        route.verify.clone_from(&recorded.verify);
         route.keep_credentials_of(&present);
 
         let there = present.iter().find(|other| other.has_address_of(route));
@@ -32,6 +34,13 @@ pub(super) fn keep_route_credentials(
         } else if route.basic_auth.is_some() && there.is_none_or(|there| there.basic_auth.is_none()) {
             warnings.push(format!("route {address}: basic_auth admits the users again that it had last"));
         }
+        if route.forward_auth != recorded.forward_auth {
+            warnings.push(format!("route {address}: forward_auth stays, although the revision had none"));
+        } else if there.is_some_and(|there| there.forward_auth != route.forward_auth) {
+            warnings.push(format!(
+                "route {address}: forward_auth returns to its earlier value, which may admit other users"
+            ));
+        }
         if route.tls != recorded.tls {
             warnings.push(format!("route {address}: tls is not restored, and keeps its present certificate"));
         }
@@ -39,7 +48,23 @@ pub(super) fn keep_route_credentials(
             warnings.push(format!("route {address}: allow returns to its earlier value, which admits other clients"));
         }
     }
+
+    warnings.extend(opened_paths(services, &present));
     warnings
+}
+
+/// Names the protected addresses whose requests go to a route without protection after the rollback.
+fn opened_paths(services: &[ServiceSpec], present: &[Route]) -> BTreeSet<String> {
+    let restored: Vec<Route> = services.iter().flat_map(|spec| spec.all_routes().unwrap_or_default()).collect();
+    let is_protected = |routes: &[Route], address: &Route| {
+        let enclosing = routes.iter().filter(|route| route.encloses(address));
+        enclosing.max_by_key(|route| (route.host == address.host, route.path.len())).map(Route::is_protected)
+    };
+
+    let is_opened =
+        |route: &&Route| is_protected(present, route) == Some(true) && is_protected(&restored, route) == Some(false);
+    let opened = present.iter().chain(&restored).filter(is_opened);
+    opened.map(|route| format!("{} is open to all clients again, as it was in the revision", route.address())).collect()
 }
 
 /// Names what these definitions use, but do not contain.
