@@ -2,6 +2,8 @@
 
 mod certificates;
 mod commands;
+mod edge;
+mod keys;
 mod load;
 mod mesh;
 mod pebble;
@@ -9,6 +11,7 @@ mod protection;
 mod release_pairs;
 mod releases;
 mod requests;
+mod servers;
 mod updates;
 
 use std::process::{Child, Command};

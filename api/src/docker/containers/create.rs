@@ -28,6 +28,7 @@ pub async fn create(
     let size = size.filter(|_| body.tty);
     let query = CreateContainerQuery { name: params.text("name"), platform: params.text("platform") };
     let mut translated = create::container_verbatim(query, body, version)?;
+    super::route_label::check(&state, &translated.spec.labels).await?;
     super::replicas::add_owner(&state, &mut translated.spec.labels);
     super::replicas::add_hooks(&state, &headers, &mut translated.spec);
     let made = state.engine.create(translated.spec).await?;
