@@ -5,7 +5,7 @@ use std::{fs, io::Write};
 use hoist_proto::{clock::Timestamp, spec::AccessEntry};
 
 use super::{Background, curl, leader};
-use crate::support::{HOIST, shop::ShopLab, wait_until};
+use crate::support::{HOIST, lab::TestLab, shop::ShopLab, wait_until};
 
 fn hello(route: &str, release: u32) -> String {
     format!(
@@ -98,7 +98,7 @@ fn maintenance_outlasts_releases_and_every_manager_lists_the_same_routes() {
 #[test]
 fn a_host_in_maintenance_gets_503_which_is_logged() {
     let shop = ShopLab::new(1, 0);
-    let get = |host: &str| curl(&shop, 1, &format!("-i 'http://{host}.shop.test/?token=x'")).stdout.to_lowercase();
+    let get = |host: &str| curl(&shop, 1, &format!("-i http://{host}.shop.test/")).stdout.to_lowercase();
     shop.up(&hello("*.shop.test:80", 1)).ok();
 
     shop.m1("route maintenance a.shop.test on").ok();
@@ -114,4 +114,14 @@ fn a_host_in_maintenance_gets_503_which_is_logged() {
     assert!(get("a").starts_with("http/1.1 503"));
     shop.m1("route maintenance a.shop.test off").ok();
     assert!(get("a").starts_with("http/1.1 200"));
+}
+
+#[test]
+fn logs_on_a_single_machine_warn_if_the_log_is_off() {
+    let config = serde_json::json!({ "routes": { "access-log-size": 0 } });
+    let lab = TestLab::with_config(&config, &["--managers", "1", "--workers", "0"]);
+    lab.on("m1", &["swarm", "leave", "--force"]).ok();
+
+    let logs = lab.on("m1", &["route", "logs"]);
+    assert!(logs.code == 0 && logs.stderr.contains("its access log is off"), "{logs:?}");
 }

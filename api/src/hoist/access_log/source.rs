@@ -33,7 +33,7 @@ impl NodeCall for PageRequest {
         let paths = state.proxy.log_files().clone();
         let page = blocking(move || read_page(&paths, self)).await;
         let page = page.map_err(|error| ApiError::internal(error.to_string()))?;
-        Ok(AccessPage { is_off: false, ..page })
+        Ok(AccessPage { is_off: !state.proxy.settings().has_access_log(), ..page })
     }
 }
 
