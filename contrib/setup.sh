@@ -76,6 +76,7 @@ clean_up() {
         done
     done
     nft delete table inet hoist 2> /dev/null || true
+    nft delete table bridge hoist 2> /dev/null || true
     for iptables in iptables ip6tables; do
         $iptables -D FORWARD -j HOIST-FORWARD 2> /dev/null || continue
         $iptables -F HOIST-FORWARD

@@ -59,6 +59,12 @@ pub async fn build(
     let mut networks_options = hoist_network::NetworksConfig::new(&roots.data, &roots.run);
     networks_options.instance.clone_from(&roots.instance);
     networks_options.own_namespace = rootless_daemon::mapping().is_some();
+    let routes = &settings.routes;
+    networks_options.proxy = Some(hoist_proto::spec::ProxyPorts {
+        address: routes.address,
+        http: routes.http_port,
+        https: routes.https_port,
+    });
     super::network::apply(settings, &mut networks_options)?;
     let dashboard = settings.dashboard.clone().unwrap_or_default();
     let dashboard_routes = dashboard.routes().map_err(|error| DaemonError::Setting {

@@ -19,13 +19,26 @@ use crate::support::{
 #[test]
 fn routes_are_served_at_ports_that_the_user_may_open() {
     let user = TestUser::plain(64130);
-    user.write(".config/hoist/daemon.json", r#"{"routes": {"http-port": 8080, "https-port": 8443}}"#);
+    let settings = r#"{
+        "routes": {"http-port": 8080, "https-port": 8443},
+        "dashboard": {"address": "127.0.0.1:8002", "route": "board.localhost"}
+    }"#;
+    user.write(".config/hoist/daemon.json", settings);
     run(Command::new("kill").arg(user.daemon())).ok();
     assert!(wait_until(|| user.daemon().is_empty()));
     user.write("compose.yaml", "services: {web: {image: hoist/hello, command: serve, x-hoist-route: shop.localhost}}");
     let up = user.hoist(&["up", "-d"]);
     assert!(up.code == 0 && up.stderr.contains("https://shop.localhost:8443/"), "{up:?}");
     assert!(run(user.command("curl").args(["-sSk", "https://shop.localhost:8443/"])).ok().contains("Hello"));
+
+    let on_host = "image: busybox, init: true, command: httpd -f -p 8001 -h /etc, network_mode: host";
+    user.write("compose.yaml", &format!("services: {{near: {{{on_host}, x-hoist-route: 'near.localhost:8001'}}}}"));
+    user.hoist(&["up", "-d", "--wait"]).ok();
+    for (url, text) in
+        [("https://near.localhost:8443/hosts", "localhost"), ("https://board.localhost:8443/enter", "Password")]
+    {
+        assert!(wait_until(|| run(user.command("curl").args(["-sSkL", url])).stdout.contains(text)), "{url}");
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub enum ResourceHolder {
         /// The command name of the process.
         name: String,
     },
+    /// The proxy of routes.
+    Proxy,
     /// The kernel reports that the resource is in use, but not by whom.
     Unknown,
 }
@@ -30,6 +32,7 @@ impl fmt::Display for ResourceHolder {
         match self {
             Self::Container(name) => write!(f, "container {}", short(name)),
             Self::Process { pid, name } => write!(f, "process {name} (pid {pid})"),
+            Self::Proxy => f.write_str("hoist-proxy, which serves the routes"),
             Self::Unknown => f.write_str("a process that cannot be identified"),
         }
     }

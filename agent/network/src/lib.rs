@@ -43,8 +43,8 @@ pub use hoist_proto::spec::{
 pub use key::{InvalidKeyError, NodeKey};
 pub use mac::{InvalidMacError, MacAddress};
 pub use model::{
-    AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Network, NetworkConnections, NetworkSubnet,
-    Overlay, OverlayPeer, Sandbox, SubnetUsage,
+    AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, MeshRole, Network, NetworkConnections,
+    NetworkSubnet, Overlay, OverlayPeer, ProxyActivity, Sandbox, SubnetUsage,
 };
 pub use netns::{connect, connect_local, tcp_socket};
 pub use networks::Networks;

@@ -256,7 +256,52 @@ pub struct Endpoint {
     pub request: ConnectRequest,
 }
 
+/// What a task with a route does on the routing mesh. Either way, only machines reach it there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MeshRole {
+    /// It also needs the mesh's gateway: for published ports, or because it has no other network.
+    Routed,
+    /// It only answers the proxies.
+    RoutedOnly,
+}
+
+impl MeshRole {
+    /// As a driver option, the role is stored with the container and with its endpoint.
+    const OPTION: &str = "hoist.mesh-role";
+
+    /// Reads the role from an endpoint's driver options.
+    pub fn of(options: &BTreeMap<String, String>) -> Option<Self> {
+        let value = options.get(Self::OPTION)?;
+        [Self::Routed, Self::RoutedOnly].into_iter().find(|role| role.name() == value)
+    }
+
+    pub fn to_option(self) -> (String, String) {
+        (Self::OPTION.to_owned(), self.name().to_owned())
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Routed => "routed",
+            Self::RoutedOnly => "routed-only",
+        }
+    }
+}
+
+/// What the proxy of routes does with its ports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProxyActivity {
+    /// There are no routes.
+    Unused,
+    Listening,
+    Failing,
+}
+
 impl Endpoint {
+    /// Returns `None` unless this connects a task with a route to the routing mesh.
+    pub fn mesh_role(&self) -> Option<MeshRole> {
+        MeshRole::of(&self.request.driver_opts)
+    }
+
     /// Returns the container's address of a family.
     pub fn address(&self, v6: bool) -> Option<IpAddr> {
         if v6 { self.ipv6.map(|(address, _)| address.into()) } else { self.ipv4.map(|(address, _)| address.into()) }

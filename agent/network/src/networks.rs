@@ -1,5 +1,7 @@
 //! The public API for a daemon's networks.
 
+mod routes;
+
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
+use hoist_proto::spec::ProxyPorts;
+
 use crate::port_range::PortRange;
 use crate::subnet::Subnet;
 
@@ -52,6 +54,8 @@ pub struct NetworksConfig {
     /// Whether the networks are in a separate network namespace, whose traffic goes through this process. An ordinary
     /// user cannot change the host's namespace.
     pub own_namespace: bool,
+    /// Where the proxy listens while there are routes.
+    pub proxy: Option<ProxyPorts>,
     /// The settings of the containers' DNS service.
     pub dns: DnsOptions,
 }
@@ -78,6 +82,7 @@ impl NetworksConfig {
             kernel_wireguard: true,
             ready_sandboxes: 4,
             own_namespace: false,
+            proxy: None,
             dns: DnsOptions::default(),
         }
     }

@@ -33,10 +33,12 @@ mod drain;
 mod image_sources;
 mod images;
 mod labels;
+mod mesh;
 mod networks;
 mod prepare;
 mod pull;
 mod resources;
+mod route_labels;
 mod routes;
 mod script;
 mod secrets;
@@ -241,6 +243,7 @@ impl Machine for EngineMachine {
 
     async fn describe(&self) -> NodeDescription {
         let mut description = describe::describe();
+        description.proxy = Some(self.inner.routes.ports());
         let engine = self.inner.engine.clone();
         description.tunnel_key = Some(engine.networks().node_key().await.to_string());
         let changes = engine.devices().changes();

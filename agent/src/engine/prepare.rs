@@ -7,12 +7,12 @@ use hoist_engine::{EngineError, ErrorKind};
 use hoist_image::{ImageId, Platform};
 use hoist_proto::{
     label,
-    spec::{ContainerSpec, FileContent, FileMount, NetworkAddresses, NetworkAttachment, PullPolicy, Task, TaskState},
+    spec::{ContainerSpec, FileContent, FileMount, NetworkAttachment, PullPolicy, Task, TaskState},
 };
 use hoist_toolbox::chain;
 
 use super::{
-    EngineMachine, anonymous_volumes::take_over, devices, image_sources::WantedImage, labels,
+    EngineMachine, anonymous_volumes::take_over, devices, image_sources::WantedImage, labels, mesh::mesh_attachment,
     pull::PullProgressReporter, resources::has_ipv6, template::TemplateValues,
 };
 use crate::task::{Containers, PrepareError, PrepareRequest, TaskContainer};
@@ -63,7 +63,9 @@ impl EngineMachine {
             spec.mounts.iter_mut().for_each(|mount| mount.create_host_path = false);
         }
         if let Some((mesh, given)) = mesh.zip(task.mesh()) {
-            join_mesh(&mut spec, mesh, given);
+            // Every node forwards the meshed ports over the mesh's network, so this node does not publish them itself.
+            spec.ports.retain(|port| !port.is_meshed());
+            spec.networks.push(mesh_attachment(task, mesh, given));
         }
         spec.pull = PullPolicy::Missing;
         if let Some(target) = self.route_target(task) {
@@ -260,28 +262,6 @@ fn take_addresses(spec: &mut ContainerSpec, task: &Task) {
         }
         attachment.aliases.clone_from(&given.names);
     }
-}
-
-/// Connects the container to the routing mesh. Every node forwards the meshed ports to it over the mesh's network, so
-/// this node does not publish them itself.
-fn join_mesh(spec: &mut ContainerSpec, network: String, given: &NetworkAddresses) {
-    spec.ports.retain(|port| !port.is_meshed());
-    let (mut ipv4, mut ipv6) = (None, None);
-    for address in &given.addresses {
-        match address {
-            IpAddr::V4(v4) => ipv4 = Some(*v4),
-            IpAddr::V6(v6) if has_ipv6() => ipv6 = Some(*v6),
-            IpAddr::V6(_) => {}
-        }
-    }
-    // Replies from any of a server's addresses leave through its default gateway. So that must be the mesh's, unless
-    // the user has chosen another.
-    let chosen = spec.networks.iter().any(|attachment| attachment.gateway_priority > 0);
-    let gateway_priority = if chosen { i32::MIN } else { i32::MAX };
-    // The other interfaces keep their order.
-    let priority = i32::MIN;
-    let to_mesh = NetworkAttachment { network, ipv4, ipv6, gateway_priority, priority, ..NetworkAttachment::default() };
-    spec.networks.push(to_mesh);
 }
 
 /// Returns whether an existing container already has the task's addresses.

@@ -2,28 +2,40 @@
 //! containers that are not tasks.
 
 use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr},
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    time::Duration,
 };
 
-use hoist_engine::{Container, ContainerListOptions, ContainerStatus, HealthStatus, address_for_proxy};
-use hoist_proto::{
-    label,
-    spec::{NetworkMode, ProxyReport, Route, RouteBackend, RouteTable, RouteTarget, RoutedService, Task},
+use hoist_network::ProxyActivity;
+use hoist_proto::spec::{
+    NetworkMode, ProxyPorts, ProxyReport, Route, RouteBackend, RouteTable, RouteTarget, RoutedService, Task,
 };
 use hoist_proxy::{Proxy, ProxyState};
-use hoist_toolbox::{blocking, json};
-use tokio::sync::{Notify, watch};
+use hoist_toolbox::{blocking, chain, json};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{EngineMachine, secrets::SealedFile};
+use super::{
+    EngineMachine,
+    mesh::{endpoint_at, runs_on_networks},
+    route_labels::local_address,
+    secrets::SealedFile,
+};
+
+/// How long after a reboot the proxy leaves its ports to a container that had them before.
+const PUBLISHER_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct NodeRoutes {
     proxy: Proxy,
     /// The leader's table; `None` until it is known.
     table: watch::Sender<Option<RouteTable>>,
     report: watch::Sender<ProxyReport>,
-    containers_changed: Notify,
+    containers_changed: watch::Sender<()>,
+    /// Whether the proxy's table has routes; `None` until it has got one.
+    has_routes: watch::Sender<Option<bool>>,
 }
 
 impl NodeRoutes {
@@ -32,12 +44,18 @@ impl NodeRoutes {
             proxy,
             table: watch::Sender::default(),
             report: watch::Sender::default(),
-            containers_changed: Notify::new(),
+            containers_changed: watch::Sender::default(),
+            has_routes: watch::Sender::default(),
         }
     }
 
     pub fn reports(&self) -> watch::Receiver<ProxyReport> {
         self.report.subscribe()
+    }
+
+    pub fn ports(&self) -> ProxyPorts {
+        let settings = self.proxy.settings();
+        ProxyPorts { address: settings.address, http: settings.http_port, https: settings.https_port }
     }
 
     pub fn set_table(&self, table: RouteTable) {
@@ -48,10 +66,10 @@ impl NodeRoutes {
     pub fn note_container_event(&self, id: &str, labels: &BTreeMap<String, String>) {
         let is_backend = |table: &RouteTable| {
             let mut backends = table.services.iter().flat_map(|service| &service.backends);
-            backends.any(|backend| backend.address.is_none() && backend.container.as_deref() == Some(id))
+            backends.any(|backend| backend.container.as_deref() == Some(id))
         };
         if labels.contains_key(Route::LABEL) || self.table.borrow().as_ref().is_some_and(is_backend) {
-            self.containers_changed.notify_one();
+            self.containers_changed.send_replace(());
         }
     }
 
@@ -84,69 +102,133 @@ impl EngineMachine {
 
     /// Keeps the proxy's table up to date; runs until cancelled.
     pub(super) async fn serve_routes(&self, cancel: CancellationToken) {
-        let work = async { tokio::join!(self.configure_proxy(), self.save_routes(), self.inner.routes.report_state()) };
+        let work = async {
+            tokio::join!(
+                self.configure_proxy(),
+                self.keep_tasks_on_mesh(),
+                self.record_port_owner(),
+                self.save_routes(),
+                self.inner.routes.report_state()
+            )
+        };
         cancel.run_until_cancelled(work).await;
     }
 
     async fn configure_proxy(&self) {
-        let (routes, mut tables) = (&self.inner.routes, self.inner.routes.table.subscribe());
+        let mut tables = self.inner.routes.table.subscribe();
+        let mut containers = self.inner.routes.containers_changed.subscribe();
+        let mut host_ports = BTreeSet::new();
+        self.wait_for_earlier_publisher().await;
+
         loop {
             let table = tables.borrow_and_update().clone();
-            if let Some(mut table) = table {
-                for backend in table.services.iter_mut().flat_map(|service| &mut service.backends) {
-                    if let Some(id) = backend
-                        .container
-                        .as_ref()
-                        .filter(|_| backend.address.is_none() && backend.node == self.inner.node)
-                    {
-                        backend.address = self.inner.engine.inspect(id).await.ok().as_ref().and_then(address);
-                    }
-                }
-                let containers = self.routed_containers().await;
-                table.services.extend(containers.iter().cloned());
-                routes.proxy.configure(table);
-                routes.report.send_if_modified(|report| {
-                    std::mem::replace(&mut report.containers, containers) != report.containers
-                });
+            if let Some(table) = table {
+                self.serve_table(table, &mut host_ports).await;
             }
             tokio::select! {
+                biased;
                 _ = tables.changed() => {}
-                () = routes.containers_changed.notified() => {}
+                _ = containers.changed() => {}
             }
         }
     }
 
-    /// Returns the containers with the label of a route. The replicas of a service of Docker Compose share their routes.
-    async fn routed_containers(&self) -> Vec<RoutedService> {
-        let options = ContainerListOptions { all: false, labels: vec![Route::LABEL.to_owned()] };
-        let mut services: BTreeMap<String, RoutedService> = BTreeMap::new();
-        for container in self.inner.engine.list(options).await.unwrap_or_default() {
-            let labels = &container.spec.labels;
-            if labels.contains_key(label::TASK) || labels.get(label::ONE_OFF).is_some_and(|value| value == "True") {
-                continue;
-            }
-            let routes =
-                Route::of_labels(labels).inspect_err(|error| tracing::warn!(container = container.name, "{error}"));
-            let Ok(routes) = routes else { continue };
-            let of_project = labels.get(label::PROJECT).zip(labels.get(label::SERVICE));
-            // Names of services have no dot.
+    async fn serve_table(&self, mut table: RouteTable, host_ports: &mut BTreeSet<u16>) {
+        let backends = table.services.iter_mut().flat_map(|service| &mut service.backends);
+        for backend in backends.filter(|backend| backend.node == self.inner.node) {
+            self.locate(backend).await;
+        }
 
-            let name = of_project.map_or(container.name.clone(), |(project, service)| format!("{project}-{service}"));
-            let name = format!("container.{name}");
-            let service =
-                services.entry(name.clone()).or_insert_with(|| RoutedService { name, routes, backends: Vec::new() });
-            if container.state.health.as_ref().is_none_or(|health| health.status == HealthStatus::Healthy) {
-                let (id, node) = (container.id.short().to_owned(), self.inner.node.clone());
-                service.backends.push(RouteBackend {
-                    id,
-                    node,
-                    container: None,
-                    address: address(&container),
-                    port: None,
-                });
+        let from_leader = table.services.len();
+        table.services.extend(self.routed_dashboard());
+        self.add_routed_containers(&mut table).await;
+        let own = table.services[from_leader..].to_vec();
+
+        // A port stays, because a task that has left the table may still have requests.
+        host_ports.extend(table.services.iter().flat_map(loopback_ports));
+        self.inner.engine.networks().relay_to_host(host_ports.clone()).await;
+
+        let routes = &self.inner.routes;
+        routes.has_routes.send_replace(Some(!table.services.is_empty()));
+        routes.proxy.configure(table);
+        routes.report.send_if_modified(|report| std::mem::replace(&mut report.containers, own) != report.containers);
+    }
+
+    /// Gives a task of this node the address of its container, unless that is on the mesh already.
+    async fn locate(&self, backend: &mut RouteBackend) {
+        let Some(id) = &backend.container else { return };
+        let Ok(container) = self.inner.engine.inspect(id).await else { return };
+
+        if backend.address.is_none_or(|given| runs_on_networks(&container) && endpoint_at(&container, given).is_none())
+        {
+            backend.address = local_address(&container).or(backend.address);
+        }
+    }
+
+    /// Runs beside the proxy's updates, because it may have to wait for a container.
+    async fn keep_tasks_on_mesh(&self) {
+        let mut tables = self.inner.routes.table.subscribe();
+        let mut containers = self.inner.routes.containers_changed.subscribe();
+        let mut delay = RETRY_DELAY;
+
+        loop {
+            let services = tables.borrow_and_update().as_ref().map(|table| table.services.clone()).unwrap_or_default();
+            let mut backends: Vec<_> = services.into_iter().flat_map(|service| service.backends).collect();
+            backends.retain(|backend| backend.node == self.inner.node);
+
+            let mut has_failed = false;
+            for backend in backends {
+                if let Err(error) = self.ensure_on_mesh(&backend).await {
+                    tracing::info!(task = backend.id, error = chain(&error), "a task cannot join the routing mesh yet");
+                    has_failed = true;
+                }
+            }
+
+            delay = tokio::select! {
+                biased;
+                _ = tables.changed() => RETRY_DELAY,
+                _ = containers.changed() => RETRY_DELAY,
+                () = tokio::time::sleep(delay), if has_failed => (delay * 2).min(MAX_RETRY_DELAY),
+            };
+        }
+    }
+
+    async fn wait_for_earlier_publisher(&self) {
+        let networks = self.inner.engine.networks();
+        if !networks.awaits_publisher_of_proxy_port().await {
+            return;
+        }
+
+        tracing::info!("routes wait for the container that has published their port before");
+        let published = async {
+            while networks.awaits_publisher_of_proxy_port().await {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        };
+        if tokio::time::timeout(PUBLISHER_TIMEOUT, published).await.is_err() {
+            tracing::info!("the port has not been published again, so the routes take it");
+        }
+    }
+
+    async fn record_port_owner(&self) {
+        let mut has_routes = self.inner.routes.has_routes.subscribe();
+        let mut states = self.inner.routes.proxy.state();
+        let mut noted = None;
+
+        loop {
+            let now = proxy_activity(*has_routes.borrow_and_update(), &states.borrow_and_update());
+            if let Some(activity) = now.filter(|_| now != noted) {
+                noted = now;
+                if let Err(error) = self.inner.engine.networks().note_proxy(activity).await {
+                    tracing::warn!(error = chain(&error), "cannot save who has the ports of routes");
+                }
+            }
+            tokio::select! {
+                biased;
+                _ = has_routes.changed() => {}
+                _ = states.changed() => {}
             }
         }
-        services.into_values().chain(self.routed_dashboard()).collect()
     }
 
     fn routed_dashboard(&self) -> Option<RoutedService> {
@@ -181,13 +263,20 @@ impl EngineMachine {
     }
 }
 
-/// Returns the address at which this machine reaches a running container.
-fn address(container: &Container) -> Option<IpAddr> {
-    let address = match container.spec.network_mode {
-        NetworkMode::Host => Some(Ipv4Addr::LOCALHOST.into()),
-        _ => address_for_proxy(&container.endpoints),
-    };
-    address.filter(|_| container.state.status == ContainerStatus::Running)
+/// Returns `None` while the proxy starts.
+fn proxy_activity(has_routes: Option<bool>, state: &ProxyState) -> Option<ProxyActivity> {
+    match (has_routes?, &state.error) {
+        (false, _) => Some(ProxyActivity::Unused),
+        (true, Some(_)) => Some(ProxyActivity::Failing),
+        (true, None) => (!state.status.services.is_empty()).then_some(ProxyActivity::Listening),
+    }
+}
+
+/// Returns the ports of the host at which the proxy calls a service.
+fn loopback_ports(service: &RoutedService) -> impl Iterator<Item = u16> {
+    let on_host =
+        service.backends.iter().filter(|backend| backend.address.is_some_and(|address| address.is_loopback()));
+    on_host.flat_map(|backend| service.routes.iter().map(|route| route.port).chain(backend.port))
 }
 
 #[cfg(test)]

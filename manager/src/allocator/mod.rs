@@ -9,6 +9,7 @@ mod addresses;
 mod memory;
 mod names;
 mod nodes;
+mod routed_tasks;
 mod stopped;
 
 use hoist_proto::{
@@ -153,6 +154,9 @@ fn services(tx: &mut Tx<'_>, memory: &mut AllocatorState) -> Result<(), StoreErr
             }
         }
         let mesh = mesh::ports(tx, &service);
+        if let Some(mesh) = &mesh {
+            routed_tasks::allocate(tx, memory, &id, &mesh.network)?;
+        }
         if given != service.virtual_ips || mesh != service.mesh {
             tx.modify::<Service>(&id, |service| {
                 service.virtual_ips = given;

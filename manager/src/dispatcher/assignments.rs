@@ -296,7 +296,8 @@ fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
 /// never changes.
 pub(super) fn mark(task: &Task) -> TaskFingerprint {
     let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
-    TaskFingerprint::from(task.has_interim_name) << 24
+    TaskFingerprint::from(task.mesh().is_some()) << 25
+        | TaskFingerprint::from(task.has_interim_name) << 24
         | TaskFingerprint::from(task.is_on_trial) << 23
         | TaskFingerprint::from(task.checkpoint_on_stop) << 22
         | TaskFingerprint::from(task.signal.is_some()) << 21

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
+    protocol::Protocol,
     spec::{Availability, ClaimOwner, Cluster, FoundSessionFiles, Node, NodeDescription, NodeState, Role},
     wire::{EXPELLED, Inventory, SessionRequest},
 };
@@ -64,8 +65,9 @@ impl NodeRegistration {
         // place whenever the original is offline. The status does not tell: a node may be marked as down as soon as it joins.
         let is_first = tx.nodes().get(node).is_some_and(|node| node.description.os.is_empty());
         note_other_machine(tx, node, &self.description)?;
+        let proxy = self.description.proxy.filter(|_| tx.protocol() >= Protocol::ROUTE_RULES);
         tx.modify::<Node>(node, |node| {
-            node.description = self.description;
+            node.description = NodeDescription { proxy, ..self.description };
             node.status.disk_age = self.disk_age;
             if let Some(address) = self.address.map(|address| address.to_string()) {
                 if node.data_address == node.status.address {

@@ -1,12 +1,12 @@
 //! Tracks which nodes are connected, by their sessions.
 
-use std::sync::PoisonError;
+use std::{collections::BTreeMap, sync::PoisonError};
 
 use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, SessionId},
     protocol::Protocol,
-    spec::{Node, NodeDescription, NodeState},
+    spec::{Node, NodeDescription, NodeState, ProxyPorts},
     wire::{EXPELLED_DUPLICATE, EXPELLED_REMOVED},
 };
 use hoist_store::{StoreError, Tables};
@@ -33,6 +33,8 @@ pub(crate) struct AgentSession {
     instance: String,
     /// Another agent instance that has requested the node's session, and this session's deadline at that time.
     rival: Option<(String, Instant)>,
+    /// The ports of the node's proxy, until the cluster's protocol allows them in its record.
+    unrecorded_proxy: Option<ProxyPorts>,
 }
 
 /// Returns another node that has announced the same tunnel key. With one key for two nodes, encrypted traffic would
@@ -100,6 +102,8 @@ impl Dispatcher {
         let instance = registration.instance.clone();
         let store = &self.inner.store;
         let leader = store.supported_protocol();
+        let unrecorded_proxy =
+            registration.description.proxy.filter(|_| store.view(Tables::protocol) < Protocol::ROUTE_RULES);
         let written = store
             .update(|tx| {
                 if let Some(other) = whose_key(tx, node, &registration.description) {
@@ -163,7 +167,15 @@ impl Dispatcher {
             let (deadline, late) = (now + self.down_after(), Some(now + self.late_after()));
             sessions.insert(
                 id.clone(),
-                AgentSession { node: node.clone(), deadline, late, closed: closed.clone(), instance, rival: None },
+                AgentSession {
+                    node: node.clone(),
+                    deadline,
+                    late,
+                    closed: closed.clone(),
+                    instance,
+                    rival: None,
+                    unrecorded_proxy,
+                },
             );
         }
         self.inner.changed.notify_one();
@@ -230,6 +242,19 @@ impl Dispatcher {
         .await
     }
 
+    /// Completes the records of nodes that have registered before the last manager was upgraded.
+    async fn record_proxy_ports(&self) -> Result<(), StoreError> {
+        if self.inner.store.view(Tables::protocol) < Protocol::ROUTE_RULES {
+            return Ok(());
+        }
+
+        let take =
+            |session: &mut AgentSession| session.unrecorded_proxy.take().map(|ports| (session.node.clone(), ports));
+        let ports: BTreeMap<NodeId, ProxyPorts> = self.sessions().values_mut().filter_map(take).collect();
+        self.mark(ports.keys().cloned().collect(), |node, _| node.description.proxy = ports.get(&node.id).copied())
+            .await
+    }
+
     /// Marks nodes that have missed their heartbeats as down; runs until cancelled. It starts without sessions, because
     /// those of an earlier leader are not valid here.
     ///
@@ -249,6 +274,7 @@ impl Dispatcher {
         let mut probes: JoinSet<(NodeId, bool)> = JoinSet::new();
         loop {
             self.mark_returned().await?;
+            self.record_proxy_ports().await?;
             let next = self.sessions().values().map(|s| s.late.map_or(s.deadline, |late| late.min(s.deadline))).min();
             let waits = [next, managers_look, first_look, silent_are_late, (!graced).then_some(started)];
             let next = waits.into_iter().flatten().min();

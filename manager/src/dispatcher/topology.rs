@@ -368,7 +368,9 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
     // task can serve them.
     let is_offered =
         task.desired <= TaskState::Running && !((is_down || node.status.late) && is_served_elsewhere(tables, task));
-    let takes_requests = is_offered && !(mesh && task.is_on_trial);
+    // A task from before its service published a port is on the mesh for its route, and only answers the proxies.
+    let publishes = task.spec.container.ports.iter().any(|port| port.is_meshed());
+    let takes_requests = is_offered && (!mesh || publishes && !task.is_on_trial);
     let names = if mesh { Vec::new() } else { announced_names(task, service.map(Arc::as_ref), given) };
     Some(NetworkMember {
         id: task.id.to_string(),

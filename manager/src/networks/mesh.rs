@@ -89,7 +89,7 @@ fn needs_mesh(spec: &ServiceSpec) -> bool {
 }
 
 /// Returns the ports that a definition publishes on every node; the published port is `None` if it is unspecified.
-fn wanted(spec: &ServiceSpec) -> Vec<(Protocol, Option<u16>, u16)> {
+pub(super) fn wanted(spec: &ServiceSpec) -> Vec<(Protocol, Option<u16>, u16)> {
     let container = &spec.task.container;
     let meshed = container.network_mode == NetworkMode::Networks
         && spec.endpoint_mode == EndpointMode::Vip
@@ -149,6 +149,10 @@ pub(crate) fn check(tables: &Tables, id: &ServiceId, spec: &ServiceSpec) -> Resu
     Ok(())
 }
 
+fn is_proxy_port(tables: &Tables, port: u16) -> bool {
+    tables.nodes().iter().filter_map(|node| node.description.proxy).any(|proxy| proxy.collides_with(None, port))
+}
+
 /// Returns the ports that a service is to have on the mesh; a port that was chosen for it earlier stays the same.
 pub(crate) fn ports(tables: &Tables, service: &Service) -> Option<MeshPorts> {
     let wanted = wanted(&service.spec);
@@ -166,7 +170,11 @@ pub(crate) fn ports(tables: &Tables, service: &Service) -> Option<MeshPorts> {
                     && DYNAMIC_PORT_RANGE.contains(&port.published)
                     && !taken.contains_key(&(protocol, port.published))
             });
-            let free = || DYNAMIC_PORT_RANGE.clone().find(|port| !taken.contains_key(&(protocol, *port)));
+            let free = || {
+                DYNAMIC_PORT_RANGE
+                    .clone()
+                    .find(|port| !taken.contains_key(&(protocol, *port)) && !is_proxy_port(tables, *port))
+            };
             kept.map(|port| port.published).or_else(free)
         });
         let Some(published) = published.filter(|published| !taken.contains_key(&(protocol, *published))) else {

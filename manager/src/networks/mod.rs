@@ -2,6 +2,7 @@
 
 mod allocation;
 pub(crate) mod mesh;
+pub(crate) mod proxy_ports;
 mod subnets;
 
 use hoist_store::Tables;

@@ -131,6 +131,30 @@ pub struct NodeDescription {
     /// The oldest protocol version that the node's binary supports.
     #[serde(skip_serializing_if = "Protocol::is_first")]
     pub oldest_protocol: Protocol,
+    /// Where the node's proxy listens while there are routes. Older agents do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<ProxyPorts>,
+}
+
+/// The TCP ports of a node's proxy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyPorts {
+    /// `None` means all addresses.
+    pub address: Option<IpAddr>,
+    pub http: u16,
+    pub https: u16,
+}
+
+impl ProxyPorts {
+    /// Returns whether a TCP port cannot be published beside these. `None` means all addresses.
+    pub fn collides_with(self, address: Option<IpAddr>, port: u16) -> bool {
+        // The proxy's socket for `::` also takes IPv4.
+        let own = self.address.filter(|own| *own != Ipv6Addr::UNSPECIFIED);
+        let shares_address = own.zip(address).is_none_or(|(own, other)| {
+            own == other || own.is_ipv4() == other.is_ipv4() && (own.is_unspecified() || other.is_unspecified())
+        });
+        shares_address && [self.http, self.https].contains(&port)
+    }
 }
 
 /// A node's certificate, as its agent describes it.

@@ -108,7 +108,7 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
         ("settings", &["error"]),
         ("store", &["error", "model"]),
         ("uplink", &["mac", "netlink"]),
-        ("firewall", &["files", "mac", "netlink", "subnet", "uplink"]),
+        ("firewall", &["files", "mac", "model", "netlink", "subnet", "uplink"]),
         ("dns", &["error", "files", "firewall", "model", "netns", "options", "store"]),
         ("lab", &["firewall", "mac", "netlink", "netns", "subnet"]),
         ("namespaces", &["netns", "uplink"]),

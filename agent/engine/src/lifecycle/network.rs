@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
+use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, MeshRole, Network};
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, Protocol};
 
 use crate::cluster_networks::NetworkJoinRequest;
@@ -28,6 +28,10 @@ pub(super) fn attach_request(record: &ContainerRecord) -> Result<Option<AttachRe
                 networks.push(connect_request(record, &network)?);
             }
             let mut ports = spec.ports.clone();
+            if networks.iter().any(|request| MeshRole::of(&request.driver_opts).is_some()) {
+                // A task that has joined the routing mesh while it ran leaves these to the mesh from its next start on.
+                ports.retain(|port| !port.is_meshed());
+            }
             if spec.publish_all {
                 ports.extend(exposed(record));
             }

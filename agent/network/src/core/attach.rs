@@ -216,6 +216,8 @@ impl NetworkCore {
             Err(refusal) => Err(refused_batch(format!("disconnect container {container}"))(refusal)),
             Ok(()) => Ok(()),
         };
+        self.sync_guard();
+
         let path = self.store.namespace(container);
         let forgotten = self.store.remove_record(container);
         // Close everything that is open in the namespace, so that the kernel can destroy it.

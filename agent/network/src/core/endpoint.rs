@@ -9,7 +9,7 @@ use super::{ActiveNetwork, BridgeState, NamespaceResources, NetworkBackend, Netw
 use crate::error::Error;
 use crate::ipam::AddressAllocator;
 use crate::mac::MacAddress;
-use crate::model::{ConnectRequest, Endpoint, Network, link_local_prefix};
+use crate::model::{ConnectRequest, Endpoint, MeshRole, Network, link_local_prefix};
 use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
 use crate::sandbox::{VethPair, create_veth_pair};
 use crate::settings::{EndpointSettings, check_interface_name};
@@ -67,6 +67,7 @@ impl NetworkCore {
         held.record.endpoints.push(endpoint.clone());
         if !exclusive {
             self.directory.join(&endpoint);
+            self.sync_guard();
             let finished = self
                 .route(container)
                 .and_then(|()| self.balance_all(container, &network.id))
@@ -131,6 +132,7 @@ impl NetworkCore {
             }
         };
         self.release_addresses(&endpoint);
+        self.sync_guard();
         match sent {
             Err((_, refusal)) if refusal.errno != nix::errno::Errno::ENODEV => {
                 Err(refused_batch(format!("remove link {host} of container {container}"))((0, refusal)))
@@ -214,7 +216,7 @@ pub(super) fn take_addresses(
     let address = endpoint.ipv4.map(|(a, _)| IpAddr::V4(a)).or(endpoint.ipv6.map(|(a, _)| IpAddr::V6(a)));
     let mac = request.mac.or(address.map(MacAddress::for_address));
     endpoint.mac = mac;
-    if !network.spec.internal {
+    if !network.spec.internal && endpoint.mesh_role() != Some(MeshRole::RoutedOnly) {
         let gateway = |v6| network.default_gateway(v6);
         endpoint.gateway4 = gateway(false).and_then(|g| if let IpAddr::V4(a) = g { Some(a) } else { None });
         endpoint.gateway6 = gateway(true).and_then(|g| if let IpAddr::V6(a) = g { Some(a) } else { None });

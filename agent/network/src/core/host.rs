@@ -16,6 +16,7 @@ impl NetworkCore {
         if let Err(error) = mended {
             tracing::warn!(%error, "cannot restore the firewall's table");
         }
+        self.repair_guard();
         self.allow_in_iptables();
         for v6 in [false, true] {
             if self.needs_forwarding(v6) && !sysctl::is_forwarding(v6) {
@@ -105,7 +106,7 @@ impl NetworkCore {
     /// Returns a warning, with its remedy, for each host setting that blocks containers' outbound traffic or access to
     /// published ports.
     pub(crate) fn warnings(&mut self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(self.guard_warning());
         for v6 in [false, true] {
             if self.needs_forwarding(v6) && !sysctl::is_forwarding(v6) {
                 let name = sysctl::forwarding(v6);

@@ -46,7 +46,7 @@ fn back(v6: bool, mark: u32, bridge: Option<&str>) -> RoutingRule {
 }
 
 /// Returns a machine's addresses on the mesh's network, one for each family that it has.
-fn ways(machine: &MeshMachine) -> impl Iterator<Item = IpAddr> {
+pub(super) fn ways(machine: &MeshMachine) -> impl Iterator<Item = IpAddr> {
     [Some(machine.address), machine.address6.map(IpAddr::V6)].into_iter().flatten()
 }
 
@@ -258,6 +258,7 @@ impl NetworkCore {
         }
         if !come.is_empty() || !gone.is_empty() {
             self.mesh_files().save_machines(&self.mesh.machines);
+            self.sync_guard();
         }
 
         // A machine that has joined again has the address of the node that it was.

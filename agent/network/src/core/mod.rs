@@ -10,6 +10,7 @@ mod config;
 mod data_path;
 mod direct;
 mod endpoint;
+mod guard;
 mod host;
 mod ignored;
 mod mesh;
@@ -17,6 +18,7 @@ mod mesh_file;
 mod network;
 mod open_ports;
 mod overlay;
+mod proxy_ports;
 mod publish;
 mod restore;
 mod route;
@@ -39,7 +41,7 @@ use crate::model::Network;
 use crate::namespaces::NetworkNamespaces;
 use crate::netlink::{NetlinkError, Rtnl};
 use crate::options::{NetworksConfig, SubnetPool as AddressPool};
-use crate::ports::PublishedPortTable;
+use crate::ports::{LoopbackRelays, PublishedPortTable};
 use crate::sandbox::{SandboxPool, VethPair};
 use crate::secure::EncryptedTunnel;
 use crate::settings::BridgeSettings;
@@ -60,6 +62,9 @@ pub(crate) struct NetworkCore {
     pool: SandboxPool,
     directory: Arc<DnsDirectory>,
     mesh: mesh::RoutingMeshState,
+    guard: guard::GuardState,
+    proxy_ports_owner: Option<proxy_ports::ProxyPortsOwner>,
+    loopback: LoopbackRelays,
     /// This machine's private key for encrypted networks.
     key: PrivateKey,
     /// The encrypted connections to other machines, while there are encrypted networks.
@@ -160,6 +165,9 @@ impl NetworkCore {
             pool: SandboxPool::start(options.ready_sandboxes).map_err(open)?,
             directory,
             mesh: mesh::RoutingMeshState::default(),
+            guard: guard::GuardState::default(),
+            proxy_ports_owner: None,
+            loopback: LoopbackRelays::default(),
             key: PrivateKey::random(),
             secure: None,
             untold: BTreeSet::new(),

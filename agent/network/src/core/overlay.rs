@@ -225,7 +225,7 @@ impl InstalledEntries {
     }
 }
 
-fn link_name(network: &Network) -> String {
+pub(super) fn link_name(network: &Network) -> String {
     format!("hsv-{}", network.id.get(..11).unwrap_or(&network.id))
 }
 

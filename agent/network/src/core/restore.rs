@@ -29,6 +29,7 @@ const DEFAULT_NETWORK_NAME: &str = "bridge";
 impl NetworkCore {
     /// Restores networks from their files, containers from their records, and firewall rules from both.
     pub(crate) fn restore(&mut self) -> Result<(), Error> {
+        self.restore_proxy_ports();
         self.adopt_secure()?;
         for network in self.store.load_networks()? {
             let built = if network.spec.config_only {
@@ -69,6 +70,7 @@ impl NetworkCore {
                 tracing::warn!(%error, container, "cannot restore the container's network");
             }
         }
+        self.sync_guard();
         self.renew_default()?;
         self.rebuild_firewall()?;
         self.allow_in_iptables();

@@ -134,6 +134,12 @@ impl DnsDirectory {
     /// Adds a container to a network.
     pub(crate) fn join(&self, endpoint: &Endpoint) {
         let mut state = self.write();
+        if endpoint.mesh_role().is_some() {
+            // Its names there, and those of others, would lead to addresses that cannot be reached.
+            state.places.entry(endpoint.container.clone()).or_default();
+            return;
+        }
+
         let zone = state.zones.entry(endpoint.network.clone()).or_default();
         zone.network_name.clone_from(&endpoint.network_name);
         let v4 = endpoint.ipv4.map(|(a, _)| IpAddr::V4(a));

@@ -55,12 +55,14 @@ pub(super) fn value(data: &mut AttributeWriter<'_>, bytes: &[u8]) {
 /// Keys of `meta`.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MetaKey {
+    EtherType = 1,
     Mark = 3,
     OutInterface = 5,
     InName = 6,
     OutName = 7,
     Family = 15,
     Protocol = 16,
+    PacketType = 19,
 }
 
 /// The header from which a payload offset is counted.
@@ -122,6 +124,18 @@ impl RuleBuilder<'_, '_> {
         self.compare(register, 1, bytes)
     }
 
+    /// Matches from `first` to `last`, which are in network byte order.
+    pub(super) fn is_between(&mut self, register: u32, first: &[u8], last: &[u8]) -> &mut Self {
+        const NFT_CMP_LTE: u32 = 3;
+        const NFT_CMP_GTE: u32 = 5;
+        self.compare(register, NFT_CMP_GTE, first).compare(register, NFT_CMP_LTE, last)
+    }
+
+    /// Matches if the value in the first register has one of these bits.
+    pub(super) fn has_any_bit(&mut self, mask: &[u8]) -> &mut Self {
+        self.masked(mask).is_not(R0, &vec![0; mask.len()])
+    }
+
     fn compare(&mut self, register: u32, operation: u32, bytes: &[u8]) -> &mut Self {
         self.add("cmp", |a| {
             a.be32(1, register).be32(2, operation).nest(3, |d| value(d, bytes));
@@ -132,6 +146,13 @@ impl RuleBuilder<'_, '_> {
     pub(super) fn in_set(&mut self, register: u32, set: &str) -> &mut Self {
         self.add("lookup", |a| {
             a.text(1, set).be32(2, register);
+        })
+    }
+
+    pub(super) fn not_in_set(&mut self, register: u32, set: &str) -> &mut Self {
+        const NFT_LOOKUP_F_INV: u32 = 1;
+        self.add("lookup", |a| {
+            a.text(1, set).be32(2, register).be32(5, NFT_LOOKUP_F_INV);
         })
     }
 
@@ -156,8 +177,7 @@ impl RuleBuilder<'_, '_> {
         self.add("ct", |a| {
             a.be32(1, R0).be32(2, key);
         });
-        self.masked(mask);
-        self.is_not(R0, &[0; 4])
+        self.has_any_bit(&mask.to_ne_bytes())
     }
 
     /// Matches if the destination is an address of this host.
@@ -218,7 +238,7 @@ impl RuleBuilder<'_, '_> {
         self.add("ct", |a| {
             a.be32(1, R0).be32(2, CONNECTION_MARK);
         });
-        self.masked(mask);
+        self.masked(&mask.to_ne_bytes());
         self.is(R0, &wanted.to_ne_bytes())
     }
 
@@ -234,13 +254,13 @@ impl RuleBuilder<'_, '_> {
     }
 
     /// Keeps only the bits of `mask` in the first register.
-    fn masked(&mut self, mask: u32) -> &mut Self {
+    fn masked(&mut self, mask: &[u8]) -> &mut Self {
         self.add("bitwise", |a| {
             a.be32(1, R0)
                 .be32(2, R0)
-                .be32(3, 4)
-                .nest(4, |d| value(d, &mask.to_ne_bytes()))
-                .nest(5, |d| value(d, &[0; 4]));
+                .be32(3, mask.len() as u32)
+                .nest(4, |d| value(d, mask))
+                .nest(5, |d| value(d, &vec![0; mask.len()]));
         })
     }
 

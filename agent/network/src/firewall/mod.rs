@@ -19,6 +19,8 @@
 //!
 //! Published ports are elements of maps, and networks are elements of verdict maps. So the cost per packet does not
 //! depend on their number, and each change is one small transaction.
+//!
+//! While containers are on the routing mesh, a second table keeps them from routed tasks (see `guard`).
 
 mod balance;
 mod conntrack;
@@ -27,6 +29,7 @@ mod elements;
 mod exit;
 mod expression;
 pub(crate) mod firewalld;
+mod guard;
 mod iptables;
 mod legacy;
 mod mesh;
@@ -42,6 +45,7 @@ pub(crate) use balance::{VipBackends, VipBalancer};
 pub(crate) use conntrack::Conntrack;
 pub(crate) use direct::{DirectAccess, OpenPort};
 pub(crate) use elements::PortForwardEntry;
+pub(crate) use guard::MeshGuard;
 pub(crate) use iptables::BRIDGE_PREFIX;
 pub(crate) use legacy::programs_dropping_packets as legacy_dropping;
 pub(crate) use mesh::{MeshForward, MeshMachine, mark};

@@ -174,11 +174,15 @@ impl Firewall {
 
     /// Returns whether the table exists.
     pub(crate) fn exists(&mut self) -> Result<bool, NetlinkError> {
+        self.exists_in(INET)
+    }
+
+    pub(super) fn exists_in(&mut self, family: u8) -> Result<bool, NetlinkError> {
         let (mut found, table) = (false, self.table.clone());
         wire::list(
             &mut self.socket,
             libc::NFT_MSG_GETTABLE,
-            INET,
+            family,
             |_| {},
             |_, attributes| {
                 let name = crate::netlink::attributes(attributes).find(|(kind, _)| *kind == 1);

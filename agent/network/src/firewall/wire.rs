@@ -8,6 +8,7 @@ use crate::netlink::{AttributeWriter, NetlinkBatch, NetlinkError, NetlinkFamily,
 const NFTABLES_SUBSYSTEM: u16 = (libc::NFNL_SUBSYS_NFTABLES as u16) << 8;
 /// `NFPROTO_INET`: IPv4 and IPv6 in one table.
 pub(super) const INET: u8 = libc::NFPROTO_INET as u8;
+pub(super) const BRIDGE: u8 = libc::NFPROTO_BRIDGE as u8;
 pub(super) const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
 pub(super) const IPV6: u8 = libc::NFPROTO_IPV6 as u8;
 

@@ -2,10 +2,12 @@
 //! cannot translate.
 
 mod holder;
+mod loopback;
 mod relay;
 mod reservation;
 mod table;
 
+pub(crate) use loopback::LoopbackRelays;
 pub(crate) use table::{PortTarget, PublishedPortTable, has_ipv6};
 
 pub use holder::find as port_holder;

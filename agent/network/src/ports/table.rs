@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
+use hoist_proto::spec::{PortSpec, Protocol, ProxyPorts, PublishedPort};
 
 use super::holder;
 use super::relay::PortRelay;
@@ -85,6 +85,8 @@ pub(crate) struct PublishedPortTable {
     next: u16,
     relays: bool,
     place: NetworkNamespaces,
+    /// Ports that are not given out, even while the proxy does not listen.
+    proxy: Option<ProxyPorts>,
 }
 
 impl PublishedPortTable {
@@ -92,7 +94,25 @@ impl PublishedPortTable {
     /// ephemeral range.
     pub(crate) fn new(dynamic: Option<PortRange>, relays: bool, place: NetworkNamespaces) -> Self {
         let dynamic = dynamic.or_else(kernel_range).unwrap_or(DEFAULT_EPHEMERAL_PORTS);
-        Self { held: HashMap::new(), dynamic, next: dynamic.first, relays: relays || place.is_rootless(), place }
+        Self {
+            held: HashMap::new(),
+            dynamic,
+            next: dynamic.first,
+            relays: relays || place.is_rootless(),
+            place,
+            proxy: None,
+        }
+    }
+
+    pub(crate) fn keep_for_proxy(&mut self, ports: Option<ProxyPorts>) {
+        self.proxy = ports;
+    }
+
+    pub(crate) fn has_any_of(&self, proxy: ProxyPorts) -> bool {
+        [proxy.http, proxy.https].into_iter().any(|port| {
+            let mut holders = self.held.get(&(Protocol::Tcp, port)).into_iter().flatten();
+            holders.any(|held| proxy.collides_with(Some(held.address), port))
+        })
     }
 
     /// Returns whether relays are used.
@@ -225,7 +245,7 @@ impl PublishedPortTable {
         for port in (start..=range.last).chain(range.first..start) {
             match self.reserve(wish, port, container_port) {
                 Ok(()) => return Ok(port),
-                Err(PortConflict::Taken(..)) => {}
+                Err(PortConflict::Taken(..) | PortConflict::Proxy(_)) => {}
                 Err(clash) => return Err(clash.explain(port, wish.protocol, &self.place)),
             }
         }
@@ -238,6 +258,11 @@ impl PublishedPortTable {
         for &address in &wish.addresses {
             if let Some(held) = self.holder(address, port, wish.protocol) {
                 return Err(PortConflict::Taken(address, Some(held.container.clone())));
+            }
+            if wish.protocol == Protocol::Tcp
+                && self.proxy.is_some_and(|proxy| proxy.collides_with(Some(address), port))
+            {
+                return Err(PortConflict::Proxy(address));
             }
             let target = wish.target.relayed(address, container_port).filter(|_| self.relays);
             match PortReservation::new(address, port, wish.protocol, target, &self.place) {
@@ -264,6 +289,7 @@ impl PublishedPortTable {
 /// Why a port cannot be reserved. The process that holds the port is only looked up if the error is shown.
 enum PortConflict {
     Taken(IpAddr, Option<String>),
+    Proxy(IpAddr),
     NotOurAddress(IpAddr),
     Other(IpAddr, io::Error),
 }
@@ -279,6 +305,9 @@ impl PortConflict {
                     None => find_holder(place, address, port, protocol),
                 },
             },
+            Self::Proxy(address) => {
+                Error::PortInUse { address: SocketAddr::new(address, port), protocol, holder: ResourceHolder::Proxy }
+            }
             Self::NotOurAddress(address) => Error::HostAddress(address),
             Self::Other(address, source) => {
                 let source = if source.kind() == io::ErrorKind::PermissionDenied { low_port(port) } else { source };

@@ -9,7 +9,8 @@ use std::{
 };
 
 use hoist_network::{
-    AttachRequest, ConnectRequest, IpamPool, MeshPort, NetworkSpec, Overlay, OverlayPeer, Protocol, VirtualService,
+    AttachRequest, ConnectRequest, IpamPool, MeshPort, MeshRole, NetworkSpec, Overlay, OverlayPeer, Protocol,
+    VirtualService,
 };
 use hoist_proto::id::NetworkId;
 
@@ -342,6 +343,118 @@ fn ipv4_only_mesh_accepts_ipv6_connections() {
         assert_eq!(client.ask("[2001:db8:9::1]:8080").unwrap(), LOCAL_MESH_ADDRESS, "in the machine's name");
         assert_eq!(support::ask("[::1]:8080").unwrap(), LOCAL_MESH_ADDRESS);
     });
+}
+
+/// Returns the connection of the container whose addresses end in this number.
+fn numbered(number: u8, role: Option<MeshRole>) -> AttachRequest {
+    let mut request = on_mesh(&format!("10.255.0.{number}"), 1);
+    request.networks.truncate(1);
+    request.networks[0].ipv6 = format!("fd55::{number}").parse().ok();
+    request.networks[0].driver_opts.extend(role.map(MeshRole::to_option));
+    request
+}
+
+#[track_caller]
+fn assert_unreachable(callers: &[&TestNamespace], addresses: &[&str]) {
+    let reached: Vec<_> = std::thread::scope(|scope| {
+        let pairs = (0..callers.len()).flat_map(|caller| addresses.iter().map(move |address| (caller, *address)));
+        let calls: Vec<_> = pairs
+            .map(|(caller, to)| scope.spawn(move || callers[caller].reaches(to).then_some((caller, to))))
+            .collect();
+        calls.into_iter().filter_map(|call| call.join().unwrap()).collect()
+    });
+    assert!(reached.is_empty(), "{reached:?}\n{}", nft());
+}
+
+/// `filters_bridges` is whether the `inet` table also sees bridged packets, which changes their way.
+fn check_routed_tasks(filters_bridges: &'static str) {
+    machine(async move |machine| {
+        let other = RemoteTestMachine::new(machine.root.join("other"));
+        // These belong to the test's namespaces. A kernel without them never filters.
+        let set_filter = || {
+            for name in ["iptables", "ip6tables"] {
+                let _ = std::fs::write(format!("/proc/sys/net/bridge/bridge-nf-call-{name}"), filters_bridges);
+            }
+        };
+        set_filter();
+        other.inside.run(set_filter);
+
+        let networks = machine.networks().await;
+        networks.create_overlay(of_both(LOCAL_MESH_ADDRESS, "fd55::2"), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other
+            .on(other.networks.create_overlay(of_both(REMOTE_MESH_ADDRESS, "fd55::3"), overlay(REMOTE_NODE_IP)))
+            .unwrap();
+
+        let attach =
+            async |name, request| TestNamespace::new(&networks.attach(name, request).await.unwrap().sandbox.path);
+        let routed = attach("routed", numbered(10, Some(MeshRole::RoutedOnly))).await;
+        let published = attach("published", numbered(11, None)).await;
+        let near = attach("near", numbered(12, None)).await;
+        let plain = attach("plain", support::on("bridge", "plain")).await;
+        let far = TestNamespace::new(&other.on(other.networks.attach("far", numbered(13, None))).unwrap().sandbox.path);
+        for server in [&routed, &published, &near, &other.inside] {
+            server.serve_text("[::]:80", "page");
+        }
+
+        let peer = |number: u8, node| {
+            let peer = task(&number.to_string(), node, &format!("10.255.0.{number}"));
+            with_ipv6(OverlayPeer { serving: number == 11, ..peer }, &format!("fd55::{number}"))
+        };
+        let far_machine = with_ipv6(a_machine(REMOTE_NODE_IP, REMOTE_MESH_ADDRESS), "fd55::3");
+        let ours = vec![far_machine, peer(11, None), peer(13, Some((REMOTE_NODE_IP, REMOTE_MESH_ADDRESS)))];
+        networks.replace_peers("ingress", ours).await.unwrap();
+        networks.replace_services("ingress", vec![web()]).await.unwrap();
+
+        let mut theirs = vec![with_ipv6(a_machine(LOCAL_NODE_IP, LOCAL_MESH_ADDRESS), "fd55::2")];
+        theirs.extend([10, 11, 12].map(|number| peer(number, Some((LOCAL_NODE_IP, LOCAL_MESH_ADDRESS)))));
+        other.on(other.networks.replace_peers("ingress", theirs)).unwrap();
+        other.on(other.networks.replace_services("ingress", vec![web()])).unwrap();
+
+        // A container of an earlier version is closed while it runs, and stays so under the next daemon.
+        assert_eq!(near.ask("10.255.0.11:80").unwrap(), "page");
+        networks.guard_routed_task("published", MeshRole::Routed).await.unwrap();
+        drop(networks);
+        run("nft", "flush ruleset");
+        let _networks = machine.networks().await;
+
+        let tasks = ["10.255.0.10:80", "10.255.0.11:80", "[fd55::10]:80", "[fd55::11]:80"];
+        for address in tasks {
+            assert_eq!(support::ask(address).as_deref(), Ok("page"), "{address}");
+            assert_eq!(other.inside.ask(address).as_deref(), Ok("page"), "{address}");
+        }
+        for (number, caller) in [&near, &far, &plain, &published].into_iter().enumerate() {
+            for node in [LOCAL_NODE_IP, REMOTE_NODE_IP] {
+                assert_eq!(caller.ask(&format!("{node}:8080")).as_deref(), Ok("page"), "{number} to {node}");
+            }
+        }
+
+        assert_unreachable(&[&near, &far, &plain], &tasks);
+        for gateway in [2, 3] {
+            for caller in [&near, &far] {
+                caller.ip(&format!("route replace 10.255.0.10/31 via 10.255.0.{gateway}"));
+                caller.ip(&format!("route replace fd55::10/127 via fd55::{gateway}"));
+            }
+            assert_unreachable(&[&near, &far], &tasks);
+        }
+
+        // This fails if there is a default route already.
+        routed.ip("route add default via 10.255.0.2");
+        assert_unreachable(
+            &[&routed],
+            &[&format!("{REMOTE_NODE_IP}:80"), "10.255.0.2:8080", "[fd55::3]:80", "10.255.0.12:80"],
+        );
+        other.end();
+    });
+}
+
+#[test]
+fn only_machines_reach_routed_tasks_on_filtered_bridges() {
+    check_routed_tasks("1");
+}
+
+#[test]
+fn only_machines_reach_routed_tasks_on_unfiltered_bridges() {
+    check_routed_tasks("0");
 }
 
 /// Connects again and again until `is_over`; returns the number of calls, and the errors.
