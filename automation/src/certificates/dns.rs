@@ -4,13 +4,13 @@ use std::{process::Stdio, time::Duration};
 
 use tokio::process::Command;
 
-use super::CertificateError;
+use super::failure::Fault;
 
 /// The program returns when the record is visible, which can take minutes.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs `PROGRAM present|cleanup NAME VALUE`.
-pub(super) async fn run(program: &str, action: &str, host: &str, value: &str) -> Result<(), CertificateError> {
+pub(super) async fn run(program: &str, action: &str, host: &str, value: &str) -> Result<(), Fault> {
     let name = format!("_acme-challenge.{}.", host.trim_start_matches("*."));
     let mut command = Command::new(program);
     command.args([action, &name, value]).stdin(Stdio::null()).kill_on_drop(true);
@@ -22,5 +22,5 @@ pub(super) async fn run(program: &str, action: &str, host: &str, value: &str) ->
         Ok(Err(error)) => error.to_string(),
         Err(_) => "it has not finished within ten minutes".to_owned(),
     };
-    Err(CertificateError::Other(format!("{program} {action} has failed: {why}")))
+    Err(Fault::Unusable(format!("{program} {action}: {why}")))
 }

@@ -1,196 +1,218 @@
-//! Obtains and renews the certificates of routed hosts: from the local authority, or by `acme`.
+//! Obtains and renews the certificates of routed hosts, from the local authority or by ACME.
+//!
+//! `plan` chooses the work for each host, and `order` advances an order. `failure` says what follows from an error, and
+//! `retry` when. The manager decides which hosts need a certificate.
 
-mod acme;
+mod account;
 mod dns;
+mod failure;
+mod order;
+mod plan;
+mod records;
+mod renewal;
+mod retry;
 mod transport;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use hoist_link::{
-    LinkError,
-    site::{self, SiteCertificate},
-};
-use hoist_manager::control::ControlError;
-use hoist_proto::{
-    clock::{Timestamp, is_pausing},
-    spec::{AcmeSettings, Certificate, CertificateIssuer, IssuedCertificate, RouteTls, SecretText},
+use hoist_link::{LinkError, site};
+use hoist_manager::control::{CertificateNeeds, ControlError};
+use hoist_proto::spec::{
+    AcmePause, AcmeSettings, Certificate, CertificateIssuer, IssuedCertificate, PauseEnd, PauseScope,
 };
 use hoist_toolbox::chain;
-use jiff::SignedDuration;
+use tokio::time::Instant;
 
 use crate::Leader;
-use acme::AcmeClient;
+use account::Accounts;
+use failure::{Consequence, Failure};
+use order::Attempt;
+use plan::{Planner, Work};
+use records::Records;
+use renewal::Consultations;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const ERROR_DELAY: Duration = Duration::from_secs(5);
 const MAX_CONCURRENT_ORDERS: usize = 4;
-/// The pause after the first attempt. It grows fivefold, which keeps within the five failures an hour that Let's Encrypt
-/// allows.
-const FIRST_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
-const MAX_RETRY_DELAY: SignedDuration = SignedDuration::from_hours(6);
+/// An attempt that takes longer leaves its turn to another host, up to [`MAX_OPEN_ATTEMPTS`].
+const TURN_TIME: Duration = Duration::from_secs(5);
+const MAX_OPEN_ATTEMPTS: usize = 64;
+/// How long the nodes may take to report to a new leader.
+const REPORTING_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
-enum CertificateError {
+enum WorkError {
     #[error(transparent)]
-    Acme(#[from] instant_acme::Error),
+    Acme(#[from] Failure),
     #[error(transparent)]
     Control(#[from] ControlError),
     #[error(transparent)]
     Certificate(#[from] LinkError),
-    #[error(transparent)]
-    Client(#[from] hoist_image::Error),
-    #[error("{0}")]
-    Other(String),
 }
 
-/// What is to be done for a host.
-enum Work {
-    Issue,
-    Order(AcmeSettings),
-    /// Asks the authority when it wants the certificate to be renewed.
-    Consult(AcmeSettings, IssuedCertificate),
+struct Keeper<'a> {
+    leader: &'a Leader,
+    records: Records<'a>,
+    accounts: Accounts<'a>,
+    consultations: Consultations,
+    started: Instant,
 }
 
 pub(crate) async fn run(leader: &Leader) {
-    let (mut snapshots, acme) = (leader.control.route_snapshots(), AcmeClient::new(leader));
-    let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-    loop {
-        let snapshot = snapshots.borrow_and_update().clone().unwrap_or_default();
-        for (host, work) in due(leader, &acme, &snapshot.hosts) {
-            if (busy.len() < MAX_CONCURRENT_ORDERS || matches!(work, Work::Issue)) && busy.insert(host.clone()) {
-                running.push(carry_out(leader, &acme, host, work));
+    let keeper = Keeper {
+        leader,
+        records: Records::new(leader),
+        accounts: Accounts::new(leader),
+        consultations: Consultations::default(),
+        started: Instant::now(),
+    };
+    let is_paused = || keeper.records.widest_pause() == Some(PauseScope::Authority);
+
+    tokio::join!(keeper.keep_certificates(), keeper.accounts.keep_contact(is_paused));
+}
+
+impl Keeper<'_> {
+    async fn keep_certificates(&self) {
+        let mut snapshots = self.leader.control.route_snapshots();
+        let mut running = FuturesUnordered::new();
+        // The hosts that have work in progress, with its start if it needs the authority.
+        let mut busy = BTreeMap::new();
+
+        loop {
+            snapshots.mark_unchanged();
+            let needs = self.leader.control.certificate_needs();
+            for (host, work) in self.due(&needs) {
+                if !busy.contains_key(&host) && (!work.needs_authority() || self.has_free_turn(&busy)) {
+                    busy.insert(host.clone(), work.needs_authority().then(Instant::now));
+                    running.push(self.carry_out(host, work));
+                }
+            }
+
+            let holds_keys = self.records.all().iter().any(|record| record.order.is_some() || record.spare.is_some());
+            tokio::select! {
+                Some(host) = running.next() => drop(busy.remove(&host)),
+                _ = snapshots.changed() => {}
+                () = tokio::time::sleep(CHECK_INTERVAL), if holds_keys || !needs.hosts.is_empty() => {}
             }
         }
-        for record in unused(leader, &snapshot.hosts) {
-            let _ = leader.control.remove_certificate(&record).await;
-        }
-        tokio::select! {
-            Some(host) = running.next() => drop(busy.remove(&host)),
-            _ = snapshots.changed() => {}
-            () = tokio::time::sleep(CHECK_INTERVAL), if !snapshot.hosts.is_empty() => {}
-        }
     }
-}
 
-fn due(leader: &Leader, acme: &AcmeClient<'_>, hosts: &BTreeMap<String, RouteTls>) -> Vec<(String, Work)> {
-    let now = leader.now();
-    leader.view(|tables| {
-        let settings = tables.automation().and_then(|automation| automation.acme.as_ref());
-        let work = |host: &str, tls: &RouteTls| {
-            let (issuer, settings) = match tls {
-                RouteTls::Local => (CertificateIssuer::Local, None),
-                RouteTls::Auto => (CertificateIssuer::Acme(settings?.directory.clone()), settings),
-                RouteTls::Off | RouteTls::Secret(_) => return None,
-            };
-            let record = tables.certificates().named(host);
-            match record
-                .and_then(|record| record.issued.as_ref())
-                .filter(|issued| issued.issuer == issuer && issued.renew_at > now)
-            {
-                Some(issued) => settings
-                    .filter(|_| acme.is_consultation_due(host))
-                    .map(|settings| Work::Consult(settings.clone(), issued.clone())),
-                None if record.is_some_and(|record| waits_for_retry(record, now)) => None,
-                None => Some(settings.cloned().map_or(Work::Issue, Work::Order)),
+    fn has_free_turn(&self, busy: &BTreeMap<String, Option<Instant>>) -> bool {
+        let open = busy.values().flatten().count();
+        let recent = busy.values().flatten().filter(|start| start.elapsed() < TURN_TIME).count();
+
+        // Without an account, each attempt would repeat the same registration.
+        open == 0 || (recent < MAX_CONCURRENT_ORDERS && open < MAX_OPEN_ATTEMPTS && self.accounts.exists())
+    }
+
+    /// Returns the work that is due, the most urgent first.
+    fn due(&self, needs: &CertificateNeeds) -> Vec<(String, Work)> {
+        let planner = Planner {
+            needs,
+            settings: self.accounts.settings(),
+            consultations: &self.consultations,
+            widest_pause: self.records.widest_pause(),
+            stores_everything: self.records.stores_everything(),
+            knows_all_hosts: self.started.elapsed() > REPORTING_TIME,
+            now: self.leader.now(),
+        };
+
+        let routed = needs.hosts.keys().map(|host| self.records.get(host));
+        let others = self.records.all().into_iter().filter(|record| !needs.hosts.contains_key(&record.host));
+        let mut due: Vec<_> =
+            routed.chain(others).filter_map(|record| Some((planner.next(&record)?, record))).collect();
+
+        due.sort_by_key(|(work, record)| (matches!(work, Work::Consult(..)), record.attempts, record.retry_at));
+        due.into_iter().map(|(work, record)| (record.host.clone(), work)).collect()
+    }
+
+    /// Returns the host.
+    async fn carry_out(&self, host: String, work: Work) -> String {
+        if let Err(error) = self.try_work(&host, work).await {
+            tracing::warn!(host, error = chain(&error), "cannot maintain a certificate");
+            tokio::time::sleep(ERROR_DELAY).await;
+        }
+        host
+    }
+
+    async fn try_work(&self, host: &str, work: Work) -> Result<(), WorkError> {
+        let Self { leader, records, accounts, .. } = self;
+        match work {
+            Work::IssueLocally => self.issue_locally(host).await?,
+            Work::Order(settings) => {
+                self.consultations.forget(host);
+                Attempt { leader, records, accounts, settings: &settings, host }.run().await?;
             }
-        };
-        hosts.iter().filter_map(|(host, tls)| Some((host.clone(), work(host, tls)?))).collect()
-    })
-}
-
-/// Returns the records of hosts without a route. One is kept while it is valid, because its project may come back.
-fn unused(leader: &Leader, hosts: &BTreeMap<String, RouteTls>) -> Vec<Arc<Certificate>> {
-    let now = leader.now();
-    let is_useful = |record: &Certificate| {
-        let until = record.issued.as_ref().map(|issued| issued.expires).max(record.retry_at);
-        hosts.contains_key(&record.host) || until.is_some_and(|until| until > now)
-    };
-    leader.view(|tables| tables.certificates().iter().filter(|record| !is_useful(record)).cloned().collect())
-}
-
-/// Returns the host.
-async fn carry_out(leader: &Leader, acme: &AcmeClient<'_>, host: String, work: Work) -> String {
-    let result = match work {
-        Work::Issue => renew(leader, &host, CertificateIssuer::Local, issue_locally(leader, &host)).await,
-        Work::Order(settings) => {
-            renew(leader, &host, CertificateIssuer::Acme(settings.directory.clone()), acme.order(&settings, &host))
-                .await
+            Work::Consult(settings, issued) => {
+                if let Some(Err(failure)) =
+                    accounts.while_unchanged(&settings, self.consult(&settings, host, &issued)).await
+                {
+                    self.note_failed_consultation(host, &failure).await?;
+                }
+            }
+            Work::DiscardOrder => order::discard(records, host).await?,
+            Work::SetSpare(spare) => {
+                tracing::info!(host, is_needed = spare.is_some(), "updating the copy of a wildcard's certificate");
+                records.change(host, |record| record.spare = spare).await?;
+            }
+            Work::DropExpired => {
+                tracing::info!(host, "removing an expired certificate that is not needed");
+                records.change(host, |record| record.issued = None).await?;
+            }
+            Work::RemoveRecord => {
+                tracing::info!(host, "forgetting the certificates of a host without a route");
+                self.consultations.forget(host);
+                leader.control.remove_certificate(&records.get(host)).await?;
+            }
         }
-        Work::Consult(settings, issued) => acme.consult(&settings, &host, &issued).await,
-    };
-    if let Err(error) = result {
-        tracing::warn!(host, error = chain(&error), "cannot renew a certificate");
-        tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-    host
-}
-
-async fn issue_locally(leader: &Leader, host: &str) -> Result<String, CertificateError> {
-    Ok(site::issue(&leader.control.local_authority().await?.0, host, leader.now())?)
-}
-
-/// Makes one attempt, and records it and its outcome. The present certificate stays until there is a new one.
-async fn renew(
-    leader: &Leader,
-    host: &str,
-    issuer: CertificateIssuer,
-    obtain: impl Future<Output = Result<String, CertificateError>>,
-) -> Result<(), CertificateError> {
-    let begin = |record: &mut Certificate| {
-        record.retry_at = Some(leader.now() + retry_delay(record, leader.now()));
-        record.attempts += 1;
-    };
-    leader.control.change_certificate(host, begin).await?;
-    let obtained = obtain.await.and_then(|pem| {
-        let SiteCertificate { not_before, not_after, .. } = SiteCertificate::from_pem(pem.as_bytes())?;
-        // An authority whose clock is behind must not cause a loop of orders.
-        let renew_at =
-            (not_before + not_after.duration_since(not_before) / 3 * 2).max(leader.now() + FIRST_RETRY_DELAY / 2);
-        Ok(IssuedCertificate { pem: SecretText(pem), issuer, expires: not_after, renew_at })
-    });
-    let end = |record: &mut Certificate| {
-        (record.challenge, record.error) = (None, obtained.as_ref().err().map(|error| chain(error)));
-        if let Ok(issued) = &obtained {
-            (record.issued, record.attempts, record.retry_at) = (Some(issued.clone()), 0, None);
-        }
-    };
-    leader.control.change_certificate(host, end).await?;
-    obtained.map(drop)
-}
-
-fn waits_for_retry(record: &Certificate, now: Timestamp) -> bool {
-    record.retry_at.is_some_and(|at| is_pausing(at, MAX_RETRY_DELAY.unsigned_abs(), now))
-}
-
-/// Returns the pause after the next attempt. It leaves time for several more before the present certificate expires.
-fn retry_delay(record: &Certificate, now: Timestamp) -> SignedDuration {
-    let delay = FIRST_RETRY_DELAY.saturating_mul(5_i32.saturating_pow(record.attempts)).min(MAX_RETRY_DELAY);
-    let left =
-        record.issued.as_ref().map(|issued| issued.expires.duration_since(now)).filter(|left| left.is_positive());
-    left.map_or(delay, |left| delay.min((left / 4).max(FIRST_RETRY_DELAY)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn failed_orders_are_repeated_less_and_less_often() {
-        let delay =
-            |attempts| retry_delay(&Certificate { attempts, ..Certificate::new("a") }, Timestamp::UNIX_EPOCH).as_secs();
-        assert_eq!([0, 1, 2, 3, 4, 5, u32::MAX].map(delay), [10, 50, 250, 1250, 6250, 21_600, 21_600]);
+        Ok(())
     }
 
-    #[test]
-    fn an_order_does_not_wait_for_a_clock_that_was_far_ahead() {
-        let waits = |hours| {
-            let retry_at = Some(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(hours));
-            waits_for_retry(&Certificate { retry_at, ..Certificate::new("a") }, Timestamp::UNIX_EPOCH)
+    async fn issue_locally(&self, host: &str) -> Result<(), WorkError> {
+        let authority = self.leader.control.local_authority().await?;
+        let now = self.leader.now();
+        let issued =
+            site::issue(&authority.0, host, now).and_then(|pem| renewal::schedule(pem, CertificateIssuer::Local, now));
+
+        let has_own_place = self.records.stores_everything();
+        let store = |record: &mut Certificate| match &issued {
+            Ok(issued) if has_own_place => record.local = Some(issued.clone()),
+            Ok(issued) => record.issued = Some(issued.clone()),
+            Err(error) => record.error = Some(chain(error)),
         };
-        assert_eq!([0, 6, 7].map(waits), [false, true, false]);
+        self.records.change(host, store).await?;
+
+        let expires = issued?.expires;
+        tracing::info!(host, %expires, "issued a local certificate");
+        Ok(())
+    }
+
+    async fn consult(&self, settings: &AcmeSettings, host: &str, issued: &IssuedCertificate) -> Result<(), Failure> {
+        let session = self.accounts.open(settings).await?;
+        if let Some(renew_at) = renewal::suggested_time(&session, issued).await? {
+            tracing::info!(host, %renew_at, "the authority has moved the renewal of a certificate");
+            let moved = IssuedCertificate { renew_at, ..issued.clone() };
+            self.records.change(host, |record| record.issued = Some(moved)).await?;
+        }
+
+        let requested = session.transport.requested_delay();
+        self.consultations.postpone(host, if requested.is_zero() { renewal::CONSULTATION_INTERVAL } else { requested });
+        Ok(())
+    }
+
+    async fn note_failed_consultation(&self, host: &str, failure: &Failure) -> Result<(), ControlError> {
+        tracing::warn!(host, error = %failure, "the renewal of a certificate stays as planned");
+        self.consultations.postpone(host, failure.retry_after().unwrap_or(renewal::CONSULTATION_INTERVAL));
+
+        let scope = PauseScope::Authority;
+        if let Some(delay) = failure.retry_after()
+            && failure.consequence(host) == Consequence::Later(scope)
+        {
+            let pause =
+                AcmePause { scope, end: PauseEnd::Requested(self.leader.now() + delay), reason: failure.to_string() };
+            self.records.change(host, |record| record.pause = Some(pause)).await?;
+        }
+        Ok(())
     }
 }

@@ -21,7 +21,8 @@ pub(super) fn find(routes: &[RouteSummary], now: Timestamp, findings: &mut Findi
         let delay = if topic == Topic::Failed { FAILING_REQUESTS_DELAY } else { DELAY };
         findings.problems.insert(key, (notice, delay));
     };
-    for route in routes {
+    let active = || routes.iter().filter(|route| !route.is_stopped);
+    for route in active() {
         if let Some(error) = &route.certificate_error {
             let state = if route.expires.is_some() { "needs to be renewed" } else { "is missing" };
             add(
@@ -41,7 +42,7 @@ pub(super) fn find(routes: &[RouteSummary], now: Timestamp, findings: &mut Findi
         }
     }
     // A new leader has not heard from the proxies yet.
-    if routes.iter().any(|route| route.serving_nodes == 0) {
+    if active().any(|route| route.serving_nodes == 0) {
         findings.unknown.insert(PROXY_KEY.to_owned());
     }
 }
@@ -49,6 +50,16 @@ pub(super) fn find(routes: &[RouteSummary], now: Timestamp, findings: &mut Findi
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_route_of_a_stopped_service_is_no_problem() {
+        let route =
+            RouteSummary { is_stopped: true, certificate_error: Some("refused".into()), ..RouteSummary::default() };
+        let mut findings = Findings::default();
+        find(&[route], Timestamp::UNIX_EPOCH, &mut findings);
+
+        assert!(findings.problems.is_empty() && findings.unknown.is_empty());
+    }
 
     #[test]
     fn failing_requests_are_a_problem_only_once_they_outlast_the_report_of_a_single_one() {
