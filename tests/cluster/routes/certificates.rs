@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt};
 use serde_json::json;
 
 use super::{
-    Background, client, curl, leader,
-    pebble::{DIRECTORY, Pebble},
+    curl, leader,
+    pebble::{BUSY_DIRECTORY, BusyAuthority, DIRECTORY, Pebble},
     status,
 };
 use crate::support::{shop::ShopLab, wait_until, webhook::Webhook};
@@ -21,6 +21,16 @@ fn hello(route: &str) -> String {
 fn serial(shop: &ShopLab, machine: usize, host: &str) -> Option<String> {
     let done = curl(shop, machine, &format!("-f --cacert root.crt -o /dev/null -w '%{{certs}}' https://{host}/"));
     done.stdout.lines().find(|line| line.starts_with("Serial Number") && done.code == 0).map(str::to_owned)
+}
+
+#[track_caller]
+fn wait_for_certificate(shop: &ShopLab, host: &str) {
+    assert!(wait_until(|| serial(shop, 1, host).is_some()), "{}", shop.m1("route ls").stdout);
+}
+
+#[track_caller]
+fn wait_for_error(shop: &ShopLab, text: &str) {
+    shop.wait_for("m1", "route ls --format {{.Error}}", text);
 }
 
 fn turn_on(shop: &ShopLab, flags: &str) {
@@ -51,7 +61,7 @@ fn five_nodes_serve_one_certificate_after_one_order() {
 #[test]
 fn an_order_by_dns_survives_the_loss_of_the_leader() {
     let key = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W";
-    let (shop, _pebble) = Pebble::with_lab(
+    let (shop, pebble) = Pebble::with_lab(
         3,
         0,
         json!({ "externalAccountBindingRequired": true, "externalAccountMACKeys": { "lab": key } }),
@@ -67,7 +77,7 @@ exec curl -sf -d \"{\\\"host\\\": \\\"$2\\\", \\\"value\\\": \\\"$3\\\"}\" http:
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     shop.write("key", key);
     turn_on(&shop, &format!("--directory {DIRECTORY} --dns-command {} --eab-id lab <key", program.display()));
-    shop.up(&hello("'*.shop.test'")).ok();
+    shop.up(&hello("['*.shop.test', a.shop.test]")).ok();
     let calls = || fs::read_to_string(shop.path().join("calls")).unwrap_or_default();
     assert!(wait_until(|| calls() == "present\n"), "{}", shop.m1("route ls").stdout);
     let lost = leader(&shop);
@@ -76,6 +86,7 @@ exec curl -sf -d \"{\\\"host\\\": \\\"$2\\\", \\\"value\\\": \\\"$3\\\"}\" http:
     let other = if lost == "m1" { 2 } else { 1 };
     assert!(wait_until(|| serial(&shop, other, "a.shop.test").is_some()), "{}", calls());
     assert_eq!(calls(), "present\npresent\ncleanup\n");
+    assert_eq!(pebble.orders(), 1);
 }
 
 #[test]
@@ -108,26 +119,135 @@ fn certificates_are_renewed_under_load_and_kept_while_the_authority_is_down() {
 #[test]
 fn the_authority_can_ask_for_an_early_renewal_and_its_refusal_is_shown() {
     let (shop, pebble) = Pebble::with_lab(1, 0, json!({}));
-    let _renewal_info = Background::start(shop.command("/usr/bin/python3").arg(client("renewal_info.py")));
-    assert!(wait_until(|| shop.shell("m1", "curl -skf https://10.213.0.254:14001/dir").code == 0));
-    let flags = "--directory https://10.213.0.254:14001/dir";
+    let authority = BusyAuthority::start(&shop);
     pebble.point(&shop, "shop.test", 254);
-    turn_on(&shop, flags);
+    authority.order_now();
     shop.up(&hello("shop.test")).ok();
-    shop.wait_for("m1", "route ls --format {{.Error}}", "connection refused");
+    wait_for_error(&shop, "connection refused");
     assert_eq!(status(&shop, "http://shop.test/"), "200");
 
+    shop.write("renew", "");
+    authority.set_rules(json!([{ "match": "replaces", "status": 500, "type": "serverInternal" }]));
     pebble.point(&shop, "shop.test", 1);
-    turn_on(&shop, flags);
-    let mut serials = BTreeSet::new();
-    assert!(
-        wait_until(|| {
-            serials.extend(serial(&shop, 1, "shop.test"));
-            serials.len() == 2
-        }),
-        "{}",
-        shop.m1("route ls").stdout
+    authority.order_now();
+    wait_for_error(&shop, "placing the order has failed: the authority answers 500 (serverInternal)");
+    let first = serial(&shop, 1, "shop.test").unwrap();
+
+    // The repeated order names the certificate too, and goes without it only if the authority objects.
+    authority.set_rules(json!([{ "match": "replaces", "status": 409, "type": "alreadyReplaced" }]));
+    authority.order_now();
+    assert!(wait_until(|| serial(&shop, 1, "shop.test").unwrap() != first));
+    assert!(authority.count("replaces") >= 2);
+}
+
+#[test]
+fn one_order_outlasts_refusals_a_slow_authority_and_a_reboot() {
+    let (shop, pebble) = Pebble::with_lab(1, 0, json!({}));
+    let authority = BusyAuthority::start(&shop);
+    let mut rules = vec![
+        json!({ "match": "^/certZ", "status": 503, "type": "rateLimited", "retry_after": 1 }),
+        json!({ "match": "^/finalize", "status": 502 }),
+        json!({ "match": "^/my-order", "pretend": "pending" }),
+        json!({ "match": "^/chalZ", "status": 400, "type": "badNonce" }),
+        json!({ "match": "^/dir", "status": 503 }),
+    ];
+    let mut next_obstacle = || {
+        authority.set_rules(json!(rules));
+        authority.order_now();
+        rules.pop();
+    };
+
+    next_obstacle();
+    shop.up(&hello("shop.test")).ok();
+    wait_for_error(&shop, "the authority answers 503 Service Unavailable");
+    next_obstacle();
+    wait_for_error(&shop, "badNonce");
+    next_obstacle();
+    // An unfinished order is no error.
+    assert!(wait_until(|| authority.count("changed /my-order") > 6));
+    assert!(wait_until(|| shop.m1("route ls --format {{.Error}}").ok().trim().is_empty()));
+    next_obstacle();
+    wait_for_error(&shop, "finalizing the order has failed");
+    next_obstacle();
+    wait_for_error(&shop, "downloading the certificate has failed");
+
+    shop.lab(&["kill", "m1"]).ok();
+    authority.set_rules(json!([]));
+    shop.lab(&["start", "m1"]).ok();
+    wait_for_certificate(&shop, "shop.test");
+    assert_eq!(pebble.orders(), 1);
+}
+
+#[test]
+fn a_refusal_applies_to_its_host_or_to_the_account() {
+    let (shop, _pebble) = Pebble::with_lab(1, 0, json!({}));
+    let authority = BusyAuthority::start(&shop);
+    authority.set_rules(json!([
+        { "match": "banned.test", "status": 400, "type": "rejectedIdentifier" },
+        { "match": "busy.test", "status": 429, "type": "rateLimited", "detail": "for busy.test", "retry_after": 3600 },
+    ]));
+    authority.order_now();
+    shop.up(&hello("[banned.test, busy.test, shop.test]")).ok();
+    wait_for_certificate(&shop, "shop.test");
+    wait_for_error(&shop, "for busy.test; the authority asks to wait until");
+    wait_for_error(&shop, "run hoist route acme --email again");
+
+    authority.set_rules(json!([{ "match": "^/order-plz", "status": 400, "type": "accountDoesNotExist" }]));
+    authority.order_now();
+    wait_for_error(&shop, "accountDoesNotExist");
+    authority
+        .set_rules(json!([{ "match": "^/order-plz", "status": 429, "retry_after": "Fri, 01 Jan 2100 00:00:00 GMT" }]));
+    authority.order_now();
+    wait_for_error(&shop, "429 Too Many Requests");
+    let accounts = authority.count("/sign-me-up");
+    assert!(accounts > 1);
+
+    shop.up(&hello("[banned.test, busy.test, later.test]")).ok();
+    shop.m1(&format!("route acme --email new@example.com --directory {BUSY_DIRECTORY}")).ok();
+    assert!(wait_until(|| authority.count("mailto:new@example.com") == 1));
+    wait_for_error(&shop, "later.test: placing the order has failed: the authority answers 429");
+    assert_eq!(["/sign-me-up", "busy.test", "later.test"].map(|text| authority.count(text)), [accounts, 1, 0]);
+}
+
+#[test]
+fn a_host_keeps_https_from_a_wildcard_to_its_own_certificate_and_across_a_local_one() {
+    let (shop, pebble) = Pebble::with_lab(1, 0, json!({}));
+    let authority = BusyAuthority::start(&shop);
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key";
+    let request = format!(
+        "openssl req -x509 {key} -days 9000 -out any.crt -subj /CN=test -addext 'subjectAltName=DNS:*.shop.test'"
     );
+    shop.shell("m1", &format!("{request}; cat key any.crt >any.pem")).ok();
+    let is_trusted_by = |root: &str| curl(&shop, 1, &format!("--cacert {root} https://a.shop.test/")).code == 0;
+    let listed = || shop.m1("route ls --format '{{.Host}} {{.Certificate}}'").ok();
+
+    authority.order_now();
+    let routes = hello("[a.shop.test, shop.test, {host: '*.shop.test', tls: {secret: any}}]");
+    shop.up(&format!("secrets: {{any: {{file: any.pem}}}}\n{routes}")).ok();
+    wait_for_certificate(&shop, "shop.test");
+    assert!(is_trusted_by("any.crt"));
+    assert_eq!(listed(), "*.shop.test secret\na.shop.test secret\nshop.test acme\n");
+    assert_eq!(authority.count("a.shop.test"), 0);
+
+    authority.set_rules(json!([{ "match": "^/certZ", "status": 503 }]));
+    shop.up(&hello("a.shop.test")).ok();
+    wait_for_error(&shop, "downloading the certificate has failed");
+    assert!(is_trusted_by("any.crt"));
+    authority.set_rules(json!([]));
+    wait_for_certificate(&shop, "a.shop.test");
+
+    shop.up(&hello("{host: a.shop.test, tls: local}")).ok();
+    shop.m1("route ca >local.crt").ok();
+    assert!(wait_until(|| is_trusted_by("local.crt")));
+    shop.up(&hello("a.shop.test")).ok();
+    wait_for_certificate(&shop, "a.shop.test");
+    assert_eq!(pebble.orders(), 2);
+
+    let other = hello("{host: '*.shop.test', tls: {secret: any}}");
+    shop.write("other.yaml", &format!("secrets: {{any: {{file: any.pem}}}}\n{other}"));
+    shop.m1("compose -p other -f other.yaml up -d").ok();
+    assert_eq!(listed(), "*.shop.test secret\na.shop.test acme\n");
+    assert!(is_trusted_by("root.crt"));
 }
 
 #[test]

@@ -4,10 +4,11 @@ use std::{fs, process::Stdio};
 
 use serde_json::{Value, json};
 
-use super::Background;
+use super::{Background, client};
 use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
 
 pub const DIRECTORY: &str = "https://10.213.0.254:14000/dir";
+pub const BUSY_DIRECTORY: &str = "https://10.213.0.254:14001/dir";
 
 pub struct Pebble {
     _authority: Background,
@@ -56,5 +57,35 @@ impl Pebble {
 
     pub fn orders(&self) -> usize {
         fs::read_to_string(&self.log).unwrap().matches("Added order").count()
+    }
+}
+
+/// `tests/clients/busy_authority.py`, which adds refusals and renewal information to Pebble.
+pub struct BusyAuthority<'a> {
+    shop: &'a ShopLab,
+    _process: Background,
+}
+
+impl<'a> BusyAuthority<'a> {
+    pub fn start(shop: &'a ShopLab) -> Self {
+        shop.write("rules.json", "[]");
+        let process = Background::start(shop.command("/usr/bin/python3").arg(client("busy_authority.py")));
+        assert!(wait_until(|| shop.shell("m1", &format!("curl -skf {BUSY_DIRECTORY}")).code == 0));
+        Self { shop, _process: process }
+    }
+
+    pub fn set_rules(&self, rules: Value) {
+        self.shop.write("rules.new", &rules.to_string());
+        fs::rename(self.shop.path().join("rules.new"), self.shop.path().join("rules.json")).unwrap();
+    }
+
+    /// Turns ordering on, which also ends the pauses that Hoist has chosen itself.
+    pub fn order_now(&self) {
+        self.shop.m1(&format!("route acme --email ops@example.com --directory {BUSY_DIRECTORY}")).ok();
+    }
+
+    /// Counts a text in the log of the requests.
+    pub fn count(&self, text: &str) -> usize {
+        fs::read_to_string(self.shop.path().join("requests.log")).unwrap().matches(text).count()
     }
 }
