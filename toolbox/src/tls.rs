@@ -22,7 +22,10 @@ pub const CA_BUNDLE_PATHS: [&str; 6] = [
 ];
 
 /// Accepts any certificate of a server. Only for servers whose certificates the user has asked not to check: insecure
-/// registries, and log servers with `syslog-tls-skip-verify`.
+/// registries, log servers with `syslog-tls-skip-verify`, and the tasks of routes without `verify`.
+///
+/// rustls cannot read certificates of version 1, which `openssl x509 -req` creates. The handshake's signature is then
+/// taken unchecked; from a key that nobody vouches for, it would prove nothing.
 #[derive(Debug)]
 pub struct AcceptAnyCertificate(pub Arc<CryptoProvider>);
 
@@ -44,6 +47,9 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if ParsedCertificate::try_from(cert).is_err() {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         rustls::crypto::verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
     }
 
@@ -53,6 +59,9 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if ParsedCertificate::try_from(cert).is_err() {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         rustls::crypto::verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
     }
 

@@ -2,17 +2,16 @@
 
 use hoist_toolbox::chain;
 use http::{HeaderValue, Request, StatusCode, Version, header, request::Parts};
-use hyper::body::Incoming;
 
 use crate::{
     answer::OwnAnswer,
-    body::RequestBody,
     forward_auth::Verdict,
     headers::{self, has_token},
     limits::ClientUsage,
     origin::Origin,
     routing::Target,
     served_route::ServedRoute,
+    upload::RequestBody,
 };
 
 /// A request whose client is admitted, with nothing in it that a client must not say.
@@ -29,9 +28,9 @@ pub(crate) async fn admit(
     target: &Target,
     origin: &Origin<'_>,
     client: &ClientUsage,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Result<AdmittedRequest, OwnAnswer> {
-    let (mut head, body) = request.into_parts();
+    let (mut head, mut body) = request.into_parts();
     let upgrade = headers::upgrade(&head.headers).filter(|_| head.version == Version::HTTP_11);
     clean_headers(&mut head, target, origin);
 
@@ -45,8 +44,10 @@ pub(crate) async fn admit(
         }
     }
 
-    let limit = target.ruling_routes().filter_map(|served| served.route.max_body).min();
-    Ok(AdmittedRequest { head, body: RequestBody::new(body, limit)?, upgrade, new_cookies })
+    for bytes in target.ruling_routes().filter_map(|served| served.route.max_body) {
+        body.limit_to(bytes)?;
+    }
+    Ok(AdmittedRequest { head, body, upgrade, new_cookies })
 }
 
 /// Comes before anything is added, which a client could otherwise remove by naming it in `Connection`.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hoist_proto::spec::ErrorPage;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 
-use crate::body::{ResponseBody, UploadError};
+use crate::{body::ResponseBody, upload::UploadError};
 
 /// Short, because the next request waits for a task again.
 const RETRY_AFTER_SECONDS: &str = "5";

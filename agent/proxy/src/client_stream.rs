@@ -5,7 +5,6 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,11 +15,7 @@ use tokio::{
     time::Sleep,
 };
 
-use crate::{lock::lock, request_line::StreamPosition};
-
-/// How long the rest of a refused upload is read and dropped. Closing at once would reset the connection, and clients
-/// that send first and read later would never see the answer.
-const LINGER_TIME: Duration = Duration::from_secs(30);
+use crate::{limits::LINGER_TIME, lock::lock, request_line::StreamPosition};
 
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 

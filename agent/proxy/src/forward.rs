@@ -118,20 +118,21 @@ fn strip_prefix(route: &Route, head: &mut Parts, is_upgrade: bool) -> Result<(),
 
 /// Removes what has framed a response between the task and the proxy.
 fn remove_framing(served: &ServedRoute, response: &mut Response<Incoming>) -> Result<(), OwnAnswer> {
-    let length = response.body().size_hint().exact();
+    let is_stream = response.body().size_hint().exact().is_none();
     let fields = response.headers_mut();
     if headers::has_unknown_coding(fields) && !headers::tokens(fields, header::TRANSFER_ENCODING).eq(["identity"]) {
         return Err(bad_gateway(served, "a task has used another Transfer-Encoding than chunked"));
     }
 
-    // Only the length by which hyper reads the body may be passed on. The answer to HEAD has that of GET.
-    match length {
-        None => drop(fields.remove(header::CONTENT_LENGTH)),
-        Some(length @ 1..) if headers::tokens(fields, header::CONTENT_LENGTH).count() > 1 => {
-            fields.insert(header::CONTENT_LENGTH, length.into());
-        }
-        Some(_) => {}
+    // hyper would cut a chunked body to that length, and refuses to send one twice.
+    if is_stream {
+        fields.remove(header::CONTENT_LENGTH);
     }
+    let repeated = headers::tokens(fields, header::CONTENT_LENGTH).nth(1).and_then(|length| length.parse().ok());
+    if let Some(length) = repeated {
+        fields.insert(header::CONTENT_LENGTH, length);
+    }
+
     headers::remove_hop_by_hop(fields);
     Ok(())
 }

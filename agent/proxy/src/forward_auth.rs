@@ -11,12 +11,12 @@ use tower::BoxError;
 
 use crate::{
     answer::OwnAnswer,
-    body::RequestBody,
     headers::{self, tokens},
     origin::{Origin, X_FORWARDED_HOST, X_FORWARDED_PROTO},
     pool::SendError,
     routing::path_and_query,
     served_route::Destination,
+    upload::RequestBody,
 };
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ impl AuthGate {
             return Err(AuthError::Stopped);
         }
 
-        let question = service.pool.transport.frame(self.question(request, origin)?, RequestBody::Empty)?;
+        let question = service.pool.transport.frame(self.question(request, origin)?, RequestBody::default())?;
         let timeout = if service.pool.has_tasks() { ANSWER_TIMEOUT } else { wait + ANSWER_TIMEOUT };
         let answer = tokio::time::timeout(timeout, exchange(service, question, wait)).await;
         let answer = answer.map_err(|_| AuthError::Silent(timeout))??;

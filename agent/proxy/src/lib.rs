@@ -10,8 +10,8 @@
 //! - `respond` takes each request through the following steps, any of which may end it with an `answer` of the proxy.
 //! - `routing` finds its route in the `table`, and every other route that its `path` may be taken for.
 //! - `access` enforces the rules of all these, with `passwords` and `forward_auth`.
-//! - `forward` sends it to an `upstream` from the route's `pool`, with the `headers` and the `body` that a proxy must
-//!   pass on.
+//! - `forward` sends it to an `upstream` from the route's `pool`, with its `headers` and its `upload`, and passes the
+//!   `body` of the response back.
 //! - `traffic` counts it, and the `access_log` records it.
 
 #![forbid(unsafe_code)]
@@ -49,6 +49,7 @@ mod task_stream;
 mod task_tls;
 mod traffic;
 mod transport;
+mod upload;
 mod upstream;
 
 pub use control::{LATENCY_BUCKETS, ProxyStatus, ServiceTraffic};

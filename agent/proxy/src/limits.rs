@@ -25,6 +25,9 @@ pub(crate) const MAX_HEADER_FIELDS: usize = 500;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may pause in a body of known length, or leave a response unread.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the rest of a refused upload is read and dropped. Otherwise its connection or stream would be reset, and
+/// clients that are still sending would never see the answer.
+pub(crate) const LINGER_TIME: Duration = Duration::from_secs(30);
 
 /// The other end of a connection.
 #[derive(Debug)]

@@ -14,9 +14,9 @@ use hyper::body::{Body, Incoming};
 use tokio::sync::{Notify, watch};
 
 use crate::{
-    body::RequestBody,
     lock::lock,
     transport::Transport,
+    upload::RequestBody,
     upstream::{AttemptError, Lease, Reuse, TaskAddress, Upstream},
 };
 
@@ -177,7 +177,7 @@ fn repeatable_copy(request: &Request<RequestBody>) -> Option<Request<RequestBody
         return None;
     }
 
-    let mut copy = Request::new(RequestBody::Empty);
+    let mut copy = Request::new(RequestBody::default());
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.version_mut() = request.version();

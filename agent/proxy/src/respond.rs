@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::Either;
-use hyper::body::{Body, Incoming, SizeHint};
+use hyper::body::{Body, SizeHint};
 use tower::BoxError;
 
 use crate::{
@@ -25,6 +25,7 @@ use crate::{
     origin::Origin,
     routing::{self, RequestHost, Target},
     table::ProxyTable,
+    upload::RequestBody,
 };
 
 /// What is kept of a request until its response or its tunnel has ended.
@@ -44,7 +45,7 @@ pub(crate) async fn respond(
     table: Arc<ProxyTable>,
     connection: Arc<ClientConnection>,
     log: Option<Arc<AccessLog>>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Result<Response<Either<TrackedBody, CompressedBody>>, Infallible> {
     let origin = Origin::of(&connection.peer, request.headers(), &table.settings);
     let host = RequestHost::of(&request);
@@ -88,7 +89,7 @@ impl Exchange {
         &mut self,
         target: &Target,
         origin: &Origin<'_>,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
     ) -> Response<ResponseBody> {
         let served = &target.served;
         let is_head = request.method() == Method::HEAD;

@@ -40,6 +40,7 @@ use crate::{
     respond::respond,
     settings::ProxySettings,
     table::ProxyTable,
+    upload::RequestBody,
 };
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -193,7 +194,7 @@ impl Server {
         let stream = TokioIo::new(ClientStream::new(stream, framing.clone()));
         let service = service_fn(|request| {
             framing.note(&request);
-            respond(self.table(), client.clone(), self.log.clone(), request)
+            respond(self.table(), client.clone(), self.log.clone(), RequestBody::wrap(request))
         });
 
         let http = http_settings(&client.peer);

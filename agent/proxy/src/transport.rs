@@ -15,11 +15,11 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    body::RequestBody,
     client_stream::ByteStream,
     limits::{HANDSHAKE_TIMEOUT, MAX_HEADER_BYTES, MAX_HEADER_FIELDS},
     task_stream::TaskStream,
     task_tls,
+    upload::RequestBody,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -22,9 +22,9 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    body::RequestBody,
     lock::lock,
     transport::{RequestSender, Transport},
+    upload::RequestBody,
 };
 
 /// How long other tasks are preferred to one that has refused a connection.
