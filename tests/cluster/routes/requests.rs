@@ -100,12 +100,13 @@ fn routes_have_paths_redirects_networks_passwords_and_sticky_clients() {
         "a=1; b=2"
     );
     assert_eq!(status(&shop, "'http://www.shop.test/a?b'"), "308 http://shop.test/a?b");
+    assert_eq!(status(&shop, "'http://shop.test/api?b'"), "308 http://shop.test/api/?b");
     assert_eq!(status(&shop, "http://other.test/"), "404");
 
     let tasks = |arguments: &str| {
         (0..6).map(|_| received(&shop, 1, arguments)["task"].to_string()).collect::<BTreeSet<_>>().len()
     };
-    assert_eq!((tasks("http://shop.test/"), tasks("-b jar -c jar http://shop.test/api")), (2, 1));
+    assert_eq!((tasks("http://shop.test/"), tasks("-b jar -c jar http://shop.test/api/")), (2, 1));
 
     for (arguments, expected) in [
         ("http://shop.test/admin", "401"),
