@@ -72,6 +72,8 @@ pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Respon
         spec,
         warnings,
     };
+    crate::docker::containers::route_label::check(&state, &job.spec.labels).await?;
+
     // Usually the image exists locally. In that case an error is a plain response, and the stream begins once the
     // container exists.
     let made = match job.pull {

@@ -26,7 +26,7 @@ fn write_project(shop: &ShopLab) {
 fn wait_for_admin_page(shop: &ShopLab, text: &str) {
     let page = || curl(shop, 1, &format!("-m 3 -u ann:word -H 'Accept: text/html' {ADMIN}"));
     let has_text = wait_until(|| {
-        assert_ne!(status(shop, ADMIN), "200");
+        assert!(!curl(shop, 1, ADMIN).stdout.contains("nothing at /admin"));
         page().stdout.contains(text)
     });
     assert!(has_text, "{:?}", page());
@@ -37,7 +37,7 @@ fn path_stays_protected_until_its_service_leaves_the_file() {
     let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
     write_project(&shop);
     shop.m1("up -d --wait").ok();
-    wait_for_admin_page(&shop, "Hello");
+    wait_for_admin_page(&shop, "nothing at /admin");
 
     for command in ["compose stop admin", "compose rm -f admin", "up -d web", "compose create admin", "down admin"] {
         shop.m1(command).ok();
@@ -55,7 +55,7 @@ fn rollback_restores_pages_and_keeps_forward_auth() {
     let shop = ShopLab::new(1, 0);
     write_project(&shop);
     shop.m1("stack deploy --detach=false -c compose.yaml shop").ok();
-    wait_for_admin_page(&shop, "Hello");
+    wait_for_admin_page(&shop, "nothing at /admin");
 
     shop.write("sorry.html", "Back later");
     shop.write("compose.yaml", &SHOP_YAML.replace("wait: 1s", "wait: 1s, forward_auth: {service: web}"));
@@ -92,6 +92,8 @@ fn label_neither_takes_nor_opens_a_path() {
         assert!(run(node, "shop.localhost:80").fails(125).contains("already routed to service shop_web"));
         assert!(run(node, "shop.localhost:80/Admin/a").fails(125).contains("protected by service shop_admin"));
     }
+
+    assert!(shop.m1("create -l hoist.route=shop.localhost:80 hoist/hello").stderr.contains("already routed"));
 
     let of_compose = "blog.test:80 -l com.docker.compose.project=blog -l com.docker.compose.service=web";
     for is_one_off in ["False", "False", "True"] {

@@ -10,7 +10,7 @@ pub mod lifecycle;
 pub mod list;
 pub mod logs;
 mod replicas;
-mod route_label;
+pub mod route_label;
 pub mod stats;
 pub mod update;
 pub mod wait;

@@ -14,7 +14,7 @@ use crate::{ApiState, error::ApiError};
 
 type Labels = BTreeMap<String, String>;
 
-pub(super) async fn check(state: &ApiState, labels: &Labels) -> Result<(), ApiError> {
+pub(crate) async fn check(state: &ApiState, labels: &Labels) -> Result<(), ApiError> {
     if !has_own_routes(labels) {
         return Ok(());
     }
