@@ -1,10 +1,10 @@
 //! Keeps the firewall's protection of routed tasks in step with the containers and machines on the routing mesh.
 
-use super::{NetworkCore, mesh::ways, overlay::link_name};
+use super::{NetworkBackend, NetworkCore, mesh::ways, overlay::link_name};
 use crate::error::Error;
 use crate::firewall::MeshGuard;
 use crate::model::{MeshRole, Network};
-use crate::netlink::NetlinkError;
+use crate::netlink::{NetlinkBatch, NetlinkError};
 
 /// What the kernel has of the table.
 #[derive(Debug, Default)]
@@ -84,6 +84,27 @@ impl NetworkCore {
 
         self.sync_guard();
         self.save(container)
+    }
+
+    /// The namespace of a former container lasts as long as its closing connections. No rule covers its port, and it
+    /// would take the requests of its successor, which has the same addresses.
+    pub(super) fn disable_stray_mesh_ports(&mut self) -> Result<(), NetlinkError> {
+        let Some(mesh) = self.mesh_network() else { return Ok(()) };
+        let NetworkBackend::Bridge(bridge) = &self.networks[&mesh.id].kind else { return Ok(()) };
+        let bridge = bridge.index;
+
+        let endpoints = self.records().flat_map(|record| &record.endpoints);
+        let mut known: Vec<String> = endpoints.filter_map(|endpoint| endpoint.host_interface.clone()).collect();
+        known.push(link_name(mesh));
+
+        let mut batch = NetlinkBatch::default();
+        for link in self.rtnl.links()? {
+            if link.master == Some(bridge) && !known.contains(&link.name) {
+                tracing::info!(link = link.name, "disconnecting a former container from the routing mesh");
+                batch.disable_port(&link.name);
+            }
+        }
+        self.rtnl.send(batch).map_err(|(_, refusal)| refusal)
     }
 
     fn mesh_network(&self) -> Option<&Network> {
