@@ -14,7 +14,8 @@ use crate::{
     upstream::Upstream,
 };
 
-const FLUSH_DELAY: Duration = Duration::from_millis(200);
+/// Short, so that a command that follows a request finds it in the log.
+const FLUSH_DELAY: Duration = Duration::from_millis(10);
 const MAX_PENDING_BYTES: usize = 16 << 20;
 /// So that a few requests cannot displace the whole log.
 const MAX_TEXT_BYTES: usize = 512;

@@ -140,7 +140,9 @@ impl AuthGate {
     fn refusal(&self, answer: Response<Bytes>, request: &Parts, origin: &Origin<'_>) -> OwnAnswer {
         let is_browser = tokens(&request.headers, header::ACCEPT).any(|kind| kind.starts_with("text/html"));
         let needs_login = is_browser && answer.status() == StatusCode::UNAUTHORIZED;
-        let Some(page) = self.settings.sign_in.as_ref().filter(|_| needs_login) else {
+        // If the page is behind this gate itself, the browser would go in circles.
+        let is_elsewhere = |page: &str| page.split('?').next() != Some(request.uri.path());
+        let Some(page) = self.settings.sign_in.as_ref().filter(|page| needs_login && is_elsewhere(page)) else {
             return OwnAnswer::relayed(answer);
         };
 

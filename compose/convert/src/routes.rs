@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hoist_compose::model::{Project, Service, hoist_keys};
-use hoist_proto::spec::Route;
+use hoist_proto::spec::{ProbeMethod, Route};
 
 use super::{ConversionErrors, service_name};
 
@@ -18,6 +18,9 @@ pub(super) fn routes(project: &Project, service: &Service, problems: &mut Conver
         route.secrets_mut().for_each(|secret| secret.insert_str(0, "secret:"));
         route.error_pages.values_mut().for_each(|config| config.insert_str(0, "config:"));
 
+        if route.forward_auth.as_ref().is_some_and(|auth| auth.service == service.name && auth.path == "/") {
+            problems.add(&service.name, "forward_auth would ask the service's own start page, which may admit everybody; name the login service, or set path");
+        }
         if let Some(auth) = &mut route.forward_auth
             && (project.services.contains_key(&auth.service) || project.disabled_services.contains_key(&auth.service))
         {
@@ -31,5 +34,23 @@ pub(super) fn routes(project: &Project, service: &Service, problems: &mut Conver
             route.port = ports.first().copied().unwrap_or(0);
         }
     }
+
+    check_probes(service, &routes, problems);
     routes
+}
+
+/// Refuses a probe that could never succeed.
+fn check_probes(service: &Service, routes: &[Route], problems: &mut ConversionErrors) {
+    let probes = service.extensions.get(hoist_keys::PROBE).and_then(|value| hoist_keys::probes(value).ok());
+    let has_tls = |port| routes.iter().any(|route| route.protocol.has_tls() && route.port == port);
+
+    for probe in probes.unwrap_or_default().iter_mut() {
+        if probe.method != ProbeMethod::Tcp && has_tls(probe.port) {
+            let port = probe.port;
+            problems.add(
+                &service.name,
+                format!("port {port} speaks TLS, which probes do not support; use {{tcp: {port}}} or a healthcheck"),
+            );
+        }
+    }
 }

@@ -9,7 +9,9 @@ use super::owners::RouteOwner;
 /// Why a route does not go together with the others.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum ConflictKind {
-    #[error("{address} is already routed to service {owner}")]
+    #[error(
+        "{address} is already routed to service {owner}; if that one has left the file, up --remove-orphans removes it"
+    )]
     Taken { address: String, owner: String },
     #[error(
         "it differs only in case from {address} of service {owner}, which many servers take for the same path; choose another path"

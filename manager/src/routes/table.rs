@@ -8,7 +8,13 @@ use hoist_proto::spec::{
 };
 use hoist_store::Tables;
 
-use super::{certificates, conflicts, files::RouteFiles, owners, tls::tls_sources};
+use super::{
+    certificates, conflicts,
+    files::RouteFiles,
+    owners::{self, RouteOwner},
+    tls::tls_sources,
+};
+use crate::tasks::protection::keep_protection;
 
 /// The routes of the cluster at one time.
 #[derive(Debug, Default, PartialEq)]
@@ -40,7 +46,7 @@ pub(crate) fn served_services(tables: &Tables) -> Vec<ServedService> {
     let owners = owners::served(tables);
     let mut served = Vec::new();
 
-    for (owner, routes) in owners.iter().zip(conflicts::settled(&owners)) {
+    for (owner, mut routes) in owners.iter().zip(conflicts::settled(&owners)) {
         let service = tables.services().named(owner.name).filter(|service| owners::is_routed(&service.spec));
         let running = service.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running);
         let state = match running {
@@ -49,10 +55,26 @@ pub(crate) fn served_services(tables: &Tables) -> Vec<ServedService> {
             _ => ServingState::Stopped,
         };
 
+        if let Some(service) = running {
+            protect_earlier_tasks(tables, service, &owners, &mut routes);
+        }
+
         let backends = running.map(|service| backends(tables, service, &routes)).unwrap_or_default();
         served.push(ServedService { routed: RoutedService { name: owner.name.to_owned(), routes, backends }, state });
     }
     served
+}
+
+/// The tasks of the previous release rely on its rules, even if the new one checks passwords by itself.
+fn protect_earlier_tasks(tables: &Tables, service: &Service, owners: &[RouteOwner<'_>], routes: &mut Vec<Route>) {
+    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+    let has_earlier_tasks = wanted.any(|task| task.spec_hash != service.spec_hash);
+    let Some(previous) = service.previous.as_ref().filter(|_| has_earlier_tasks) else { return };
+
+    let of_others = owners.iter().filter(|owner| owner.name != service.spec.name).flat_map(|owner| &owner.routes);
+    let mut guards = previous.routes.clone();
+    guards.retain(|guard| !of_others.clone().any(|moved| moved.has_address_of(guard)));
+    keep_protection(routes, &guards);
 }
 
 /// `containers` are those with routes of their own, which nodes serve by themselves but need certificates for.

@@ -5,7 +5,7 @@ use hoist_link::site;
 use hoist_proto::{
     clock::Clock,
     protocol::Protocol,
-    spec::{Cluster, Route, RouteTable, RouteTls, Service, ServiceLifecycle, UpOptions},
+    spec::{AcmeSettings, Automation, Cluster, Route, RouteTable, RouteTls, Service, ServiceLifecycle, UpOptions},
 };
 
 use super::{table::snapshot, table_for, tls_sources};
@@ -111,6 +111,25 @@ async fn projects_can_share_a_host() {
 }
 
 #[tokio::test]
+async fn site_returns_with_its_certificate_to_a_host_that_has_another_projects_path() {
+    let projects = Projects::new().await;
+    let acme =
+        AcmeSettings { email: String::new(), directory: String::new(), external_account: None, dns_command: None };
+    let ordering = projects
+        .0
+        .store
+        .update(|tx| tx.put(Automation { acme: Some(acme), ..Automation::new(tx.cluster().unwrap().id.clone()) }));
+    ordering.await.unwrap();
+    projects.up("blog", "a.test/blog").await.unwrap();
+
+    projects.up("shop", "{host: a.test, tls: off}").await.unwrap_err();
+    projects
+        .up_with_file("shop", "{host: a.test, tls: {secret: file}}", projects.certificate().as_bytes())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
 async fn older_project_that_adds_a_path_does_not_decide_on_tls() {
     let projects = Projects::new().await;
     for (project, route) in [("blog", "b.test"), ("shop", "a.test"), ("blog", "a.test/blog")] {
@@ -194,7 +213,7 @@ async fn pages_and_authorities_are_checked_and_reach_the_table() {
 #[tokio::test]
 async fn older_nodes_get_no_tasks_for_rules_that_they_would_ignore() {
     let projects = Projects::new().await;
-    let routes = "[a.test, {host: b.test, protocol: h2}, {host: c.test, forward_auth: {service: web}}]";
+    let routes = "[a.test, {host: b.test, protocol: h2}, {host: c.test, forward_auth: {service: web, path: /verify}}]";
     projects.up("shop", routes).await.unwrap();
     projects.0.run().await;
 

@@ -192,10 +192,10 @@ impl<'a> TlsChoices<'a> {
             return None;
         }
 
-        // A site returns after its `down`, and the paths that others have added have had no HTTPS meanwhile.
+        // A site returns after its `down`, and takes no HTTPS from the paths that others have added.
         let returns = own.has_all_paths
             && present.tls == RouteTls::Auto
-            && !self.has_acme()
+            && (!self.has_acme() || is_secret(wanted))
             && !before.iter().any(|choice| choice.has_all_paths);
         let had_site = before.iter().any(|earlier| earlier.project == own.project && earlier.has_all_paths);
         let secures_own_site = had_site && !self.is_below_auto(wanted);

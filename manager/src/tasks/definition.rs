@@ -98,6 +98,7 @@ pub(crate) fn is_changing_image(service: &Service) -> bool {
 pub(crate) fn rolled_back(service: &Service, previous: ServiceSpec, now: Timestamp, why: String) -> Service {
     let update = UpdateStatus { state: UpdateState::RollbackStarted, started: now, completed: None, message: why };
     let mut previous = previous.with_backups_of(&service.spec).with_credentials_of(&service.spec);
+    super::protection::keep_protection(&mut previous.routes, &service.spec.routes);
     for id in replaced_files(&previous.task, &service.spec.task) {
         use_stored_copy(&mut previous, &id);
     }

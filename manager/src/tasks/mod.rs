@@ -13,6 +13,7 @@ mod lost;
 pub(crate) mod missing_image;
 mod new;
 mod order;
+pub(crate) mod protection;
 pub(crate) mod release;
 mod restart;
 mod uptime;

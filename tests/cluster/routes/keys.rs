@@ -6,7 +6,7 @@ use super::{
     client,
     edge::{Edge, service},
 };
-use crate::support::wait_until;
+use crate::support::{TestHost, wait_until};
 
 #[test]
 fn headers_limits_compression_and_pages_apply_to_their_route() {
@@ -55,8 +55,7 @@ fn headers_limits_compression_and_pages_apply_to_their_route() {
 #[test]
 fn forward_auth_names_the_user_and_fails_closed() {
     let edge = Edge::new(&json!({ "trusted-proxies": ["127.0.0.1/32"] }));
-    let private =
-        "{host: shop.test, path: /admin, port: 9000, forward_auth: {service: login, path: /verify, sign_in: /in}}";
+    let private = "{host: shop.test, path: /admin, port: 9000, forward_auth: {service: login, path: /verify, sign_in: /admin/in}}";
     edge.up(&(service("web", &["'shop.test:9000'", private]) + &service("login", &["'login.test:9000'"])), "");
     let forged = "-H 'Remote-User: root' -H 'Remote_Groups: root' -H 'X-Forwarded-Uri: /' -H 'X-Forwarded-Host: a'";
 
@@ -64,7 +63,8 @@ fn forward_auth_names_the_user_and_fails_closed() {
     let original = ["method", "proto", "host", "uri"].map(|part| &asked[format!("x-forwarded-{part}")]);
     assert_eq!(original, ["POST", "http", "shop.test", "/Admin?a"]);
     assert_eq!(edge.status("shop.test/admin"), "401");
-    assert_eq!(edge.status("-H 'Accept: text/html' shop.test/admin"), "302 http://shop.test/in?rd=%2Fadmin");
+    assert_eq!(edge.status("-H 'Accept: text/html' shop.test/admin"), "302 http://shop.test/admin/in?rd=%2Fadmin");
+    assert_eq!(edge.status("-H 'Accept: text/html' shop.test/admin/in"), "401");
 
     let seen = edge.received(&format!("{forged} -H 'Connection: remote-user' -b session=ann -d body shop.test/admin"));
     assert!(seen["remote-user"] == "ann" && seen["bytes"] == 4 && seen.get("x-other").is_none(), "{seen}");
@@ -158,4 +158,20 @@ fn tasks_may_speak_tls_and_can_be_verified() {
     assert_eq!(statuses, ["200", "200", "200", "502", "502"]);
     assert_eq!(edge.curl("h2.test/").ok(), "h2");
     assert!(wait_until(|| edge.0.hoist(&["route", "ls", "--format", "{{.Error}}"]).ok().contains("UnknownIssuer")));
+}
+
+#[test]
+fn keys_that_cannot_work_together_are_refused() {
+    let host = TestHost::new();
+    for (keys, message) in [
+        ("x-hoist-route: {host: a.test, forward_auth: {service: web}}", "own start page"),
+        (
+            "x-hoist-route: {host: a.test, port: 443, protocol: https}, x-hoist-probe: {ready: {http: 443/up}}",
+            "use {tcp: 443}",
+        ),
+    ] {
+        host.write("compose.yaml", &format!("services: {{web: {{image: hoist/hello, {keys}}}}}"));
+        let error = host.hoist(&["up", "-d"]).fails(1);
+        assert!(error.contains(message), "{error}");
+    }
 }

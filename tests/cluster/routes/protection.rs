@@ -1,7 +1,11 @@
 //! A route keeps its rules in every state of its service, and against the labels of containers.
 
-use super::{curl, status};
-use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
+use super::{
+    Background, curl,
+    releases::{one_machine, web},
+    status,
+};
+use crate::support::{HOIST, lab::TestLab, shop::ShopLab, wait_until};
 
 const SHOP_YAML: &str = "
 x-server: &server {image: hoist/hello, command: serve, deploy: {update_config: {monitor: 0s}}}
@@ -100,4 +104,26 @@ fn label_neither_takes_nor_opens_a_path() {
         run("m1", &format!("{of_compose} -l com.docker.compose.oneoff={is_one_off}")).ok();
     }
     assert!(run("m1", "blog.test:80").fails(125).contains("already routed to container"));
+}
+
+#[test]
+fn a_release_opens_no_path_before_it_has_taken_over_and_none_by_failing() {
+    let shop = one_machine();
+    shop.up(&web("one", "", &[])).ok();
+    assert_eq!(status(&shop, "http://shop.test/admin"), "200");
+
+    let guarded = "[shop.test:8000, {host: shop.test, port: 8000, path: /admin, allow: 192.0.2.1}]";
+    shop.up(&web("two", "finish", &[]).replace("shop.test:8000", guarded)).fails(1);
+    assert_eq!(status(&shop, "http://shop.test/admin"), "403");
+
+    shop.write("compose.yaml", &web("three", "crash-later", &[]).replace("shop.test:8000", "shop.test:9000"));
+    let mut up = Background::start(shop.command(HOIST).args(["-c", "lab-m1", "compose", "-p", "shop", "up", "-d"]));
+    assert!(wait_until(|| {
+        assert_eq!(status(&shop, "http://shop.test/admin"), "403");
+        up.0.try_wait().unwrap().is_some()
+    }));
+    assert_eq!(up.0.wait().unwrap().code(), Some(1));
+
+    shop.up(&web("four", "", &[])).ok();
+    assert!(wait_until(|| status(&shop, "http://shop.test/admin") == "200"));
 }

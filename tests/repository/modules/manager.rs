@@ -27,7 +27,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("revisions", &["hash", "retry", "sweep", "tasks"]),
         ("image_copies", &["images", "revisions"]),
         ("placement", &["backup_reports", "claims", "marks", "networks", "revisions", "tasks"]),
-        ("routes", &["networks", "protocol_version"]),
+        ("routes", &["networks", "protocol_version", "tasks"]),
         ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),

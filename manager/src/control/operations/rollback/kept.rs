@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use hoist_proto::spec::{FileContent, MountKind, Route, Secret, ServiceLifecycle, ServiceSpec};
 use hoist_store::Tables;
 
+use crate::tasks::protection::route_for;
 use crate::{control::file_versions, hash::spec_hash, revisions::key};
 
 /// Gives the routes their present users and certificates, even if they have moved to another service. Returns warnings.
@@ -56,10 +57,7 @@ pub(super) fn keep_route_credentials(
 /// Names the protected addresses whose requests go to a route without protection after the rollback.
 fn opened_paths(services: &[ServiceSpec], present: &[Route]) -> BTreeSet<String> {
     let restored: Vec<Route> = services.iter().flat_map(|spec| spec.all_routes().unwrap_or_default()).collect();
-    let is_protected = |routes: &[Route], address: &Route| {
-        let enclosing = routes.iter().filter(|route| route.encloses(address));
-        enclosing.max_by_key(|route| (route.host == address.host, route.path.len())).map(Route::is_protected)
-    };
+    let is_protected = |routes: &[Route], address: &Route| route_for(routes, address).map(Route::is_protected);
 
     let is_opened =
         |route: &&Route| is_protected(present, route) == Some(true) && is_protected(&restored, route) == Some(false);
