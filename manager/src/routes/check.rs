@@ -107,8 +107,11 @@ pub(crate) fn check(files: RouteFiles<'_>, specs: &[&ServiceSpec]) -> Result<(),
 
     let stored = conflicts::find(&before);
     let new = conflicts::find(&after).into_iter().filter(|conflict| !stored.contains(conflict));
-    let is_of_others = |conflict: &RouteConflict| changed.iter().all(|owner| owner.name != conflict.service);
-    if let Some(conflict) = new.min_by_key(is_of_others) {
+    let place_in_file = |conflict: &RouteConflict| {
+        let owner = changed.iter().find(|owner| owner.name == conflict.service)?;
+        owner.routes.iter().position(|route| route.address() == conflict.address)
+    };
+    if let Some(conflict) = new.min_by_key(|conflict| place_in_file(conflict).unwrap_or(usize::MAX)) {
         return Err(RouteRefusal::Conflict(conflict));
     }
 
