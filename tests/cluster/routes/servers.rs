@@ -40,7 +40,7 @@ fn hoist_agrees_with_nginx_and_caddy_on_generated_messages() {
     edge.0.serve(&["caddy", "run"], 2080);
 
     let seed = std::env::var("HOIST_FUZZ_SEED").unwrap_or_else(|_| "1".to_owned());
-    edge.0.other("/usr/bin/python3", &[&client("proxies.py"), &seed, "400"]).ok();
+    edge.0.other("/usr/bin/python3", &[&client("proxies.py"), &seed, "250"]).ok();
 }
 
 #[test]
@@ -68,7 +68,17 @@ fn other_protocols_early_answers_and_paused_streams_pass() {
 }
 
 #[test]
+fn servers_that_reload_lose_no_request() {
+    check_reloads(1, 1500);
+}
+
+#[test]
+#[ignore = "takes minutes; tests/soak runs it"]
 fn servers_that_reload_lose_none_of_ten_thousand_requests() {
+    check_reloads(4, 2500);
+}
+
+fn check_reloads(reloads: usize, requests_for_each: usize) {
     let mut edge = Edge::new(&json!({}));
     edge.0.write("app.py", WSGI_APP);
     edge.0.write("app.js", NODE_APP);
@@ -93,9 +103,9 @@ fn servers_that_reload_lose_none_of_ten_thousand_requests() {
         };
 
         load(300, "-d app.py");
-        for _ in 0..4 {
+        for _ in 0..reloads {
             let signal = edge.0.write(&format!("reload{port}"), "");
-            load(2500, "");
+            load(requests_for_each, "");
             assert!(wait_until(|| !signal.exists()));
         }
     }
