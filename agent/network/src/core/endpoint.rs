@@ -68,6 +68,12 @@ impl NetworkCore {
         if !exclusive {
             self.directory.join(&endpoint);
             self.sync_guard();
+            if endpoint.mesh_role().is_some()
+                && let Err(error) = self.remove_stray_mesh_ports()
+            {
+                tracing::warn!(%error, "cannot disconnect former containers from the routing mesh");
+            }
+
             let finished = self
                 .route(container)
                 .and_then(|()| self.balance_all(container, &network.id))

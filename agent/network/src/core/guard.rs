@@ -4,7 +4,7 @@ use super::{NetworkBackend, NetworkCore, mesh::ways, overlay::link_name};
 use crate::error::Error;
 use crate::firewall::MeshGuard;
 use crate::model::{MeshRole, Network};
-use crate::netlink::{NetlinkBatch, NetlinkError};
+use crate::netlink::NetlinkError;
 
 /// What the kernel has of the table.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl NetworkCore {
 
     /// The namespace of a former container lasts as long as its closing connections. No rule covers its port, and it
     /// would take the requests of its successor, which has the same addresses.
-    pub(super) fn disable_stray_mesh_ports(&mut self) -> Result<(), NetlinkError> {
+    pub(super) fn remove_stray_mesh_ports(&mut self) -> std::io::Result<()> {
         let Some(mesh) = self.mesh_network() else { return Ok(()) };
         let NetworkBackend::Bridge(bridge) = &self.networks[&mesh.id].kind else { return Ok(()) };
         let bridge = bridge.index;
@@ -97,14 +97,13 @@ impl NetworkCore {
         let mut known: Vec<String> = endpoints.filter_map(|endpoint| endpoint.host_interface.clone()).collect();
         known.push(link_name(mesh));
 
-        let mut batch = NetlinkBatch::default();
         for link in self.rtnl.links()? {
             if link.master == Some(bridge) && !known.contains(&link.name) {
                 tracing::info!(link = link.name, "disconnecting a former container from the routing mesh");
-                batch.disable_port(&link.name);
+                self.rtnl.remove_link(&link.name)?;
             }
         }
-        self.rtnl.send(batch).map_err(|(_, refusal)| refusal)
+        Ok(())
     }
 
     fn mesh_network(&self) -> Option<&Network> {

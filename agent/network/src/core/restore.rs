@@ -70,9 +70,6 @@ impl NetworkCore {
                 tracing::warn!(%error, container, "cannot restore the container's network");
             }
         }
-        if let Err(error) = self.disable_stray_mesh_ports() {
-            tracing::warn!(%error, "cannot disconnect former containers from the routing mesh");
-        }
         self.sync_guard();
         self.renew_default()?;
         self.rebuild_firewall()?;
