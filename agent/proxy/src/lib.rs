@@ -6,7 +6,8 @@
 //! - `control` has the messages between the two, and `settings` the keys of `daemon.json`.
 //!
 //! The process:
-//! - `process` gives up its privileges, and obeys the daemon; `server` accepts connections within the `limits`.
+//! - `process` gives up its privileges, and obeys the daemon; `server` accepts connections within the `limits`,
+//!   and hands them to the `workers`.
 //! - `respond` takes each request through the following steps, any of which may end it with an `answer` of the proxy.
 //! - `routing` finds its route in the `table`, and every other route that its `path` may be taken for.
 //! - `access` enforces the rules of all these, with `passwords` and `forward_auth`.
@@ -51,6 +52,7 @@ mod traffic;
 mod transport;
 mod upload;
 mod upstream;
+mod workers;
 
 pub use control::{LATENCY_BUCKETS, ProxyStatus, ServiceTraffic};
 pub use process::run_if_invoked;

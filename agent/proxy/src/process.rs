@@ -35,12 +35,12 @@ use crate::{
     control::{PROCESS_NAME, ProxyCommand, ProxyStatus, receive_descriptors, send_descriptors, send_line},
     log_files::LogFiles,
     server::Server,
+    workers::{Workers, new_runtime},
 };
 
 /// The descriptors from the daemon begin with this many sockets; the files of the log may follow.
 const SOCKETS: usize = 3;
 const NOBODY: u32 = 65534;
-const MAX_WORKER_THREADS: usize = 8;
 /// How often changed counters are reported, idle connections closed, and the root directory checked.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -68,20 +68,17 @@ fn run(daemon: &UnixStream, root: &Path, log_bytes: u64, namespace: Option<&Path
     let log = log_files.try_into().ok().map(|files| Arc::new(AccessLog::new(LogFiles::new(files, log_bytes))));
     let [control, http, https] = descriptors.try_into().map_err(|_| io::Error::other("sockets are missing"))?;
 
-    let threads = std::thread::available_parallelism().map_or(2, usize::from).min(MAX_WORKER_THREADS);
+    let processors = std::thread::available_parallelism().map_or(2, usize::from);
     let owner = unistd::geteuid().as_raw();
     confine(root, log_bytes, namespace)?;
 
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .thread_name(PROCESS_NAME)
-        .enable_all()
-        .build()?;
+    let runtime = new_runtime()?;
+    let workers = Workers::start(processors)?;
     let control = std::os::unix::net::UnixListener::from(control);
     control.set_nonblocking(true)?;
     daemon.shutdown(Shutdown::Both)?;
 
-    let server = Arc::new(Server::new(log.clone())?);
+    let server = Arc::new(Server::new(workers, log.clone())?);
     let process = ProxyProcess { server, identity, listeners: [http.into(), https.into()], owner };
     let result = runtime.block_on(async {
         let serving = process.run(UnixListener::from_std(control)?);

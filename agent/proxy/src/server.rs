@@ -41,6 +41,7 @@ use crate::{
     settings::ProxySettings,
     table::ProxyTable,
     upload::RequestBody,
+    workers::Workers,
 };
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -60,6 +61,7 @@ pub(crate) struct Server {
     clients: Arc<Clients>,
     tls: TlsAcceptor,
     log: Option<Arc<AccessLog>>,
+    workers: Workers,
 }
 
 #[derive(Debug)]
@@ -103,7 +105,7 @@ fn http_settings(peer: &Peer) -> auto::Builder<TokioExecutor> {
 }
 
 impl Server {
-    pub fn new(log: Option<Arc<AccessLog>>) -> io::Result<Self> {
+    pub fn new(workers: Workers, log: Option<Arc<AccessLog>>) -> io::Result<Self> {
         let table = watch::Sender::default();
         let mut tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -121,6 +123,7 @@ impl Server {
             clients: Arc::default(),
             tls: Arc::new(tls).into(),
             log,
+            workers,
         })
     }
 
@@ -147,11 +150,12 @@ impl Server {
         let listener = TcpListener::from_std(listener)?;
         loop {
             let slot = self.slots.clone().acquire_owned().await.map_err(io::Error::other)?;
-            let Ok((stream, peer)) = listener.accept().await else {
+            let accepted = listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer)));
+            let Ok((stream, peer)) = accepted else {
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
-            tokio::spawn(self.clone().open(stream, peer.ip().to_canonical(), is_tls, slot));
+            self.workers.next_in_turn().spawn(self.clone().open(stream, peer.ip().to_canonical(), is_tls, slot));
         }
     }
 
@@ -163,11 +167,12 @@ impl Server {
 
     async fn open(
         self: Arc<Self>,
-        socket: TcpStream,
+        socket: std::net::TcpStream,
         address: IpAddr,
         is_tls: bool,
         slot: OwnedSemaphorePermit,
     ) -> io::Result<()> {
+        let socket = TcpStream::from_std(socket)?;
         socket.set_nodelay(true)?;
         sockopt::set_tcp_user_timeout(&socket, STALL_TIMEOUT.as_millis() as u32)?;
         sockopt::set_socket_keepalive(&socket, true)?;

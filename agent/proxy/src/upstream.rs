@@ -25,6 +25,7 @@ use crate::{
     lock::lock,
     transport::{RequestSender, Transport},
     upload::RequestBody,
+    workers::{self, MAX_WORKERS},
 };
 
 /// How long other tasks are preferred to one that has refused a connection.
@@ -50,14 +51,14 @@ pub(crate) struct Upstream {
     keeps_connections: AtomicBool,
     /// Cancelled when requests wait for the task's successor, which may be waiting for the task's streams to end.
     pub in_the_way: CancellationToken,
-    connections: Mutex<Connections>,
+    /// For each worker, the most recently used last.
+    idle: [Mutex<VecDeque<(Instant, RequestSender)>>; MAX_WORKERS],
+    reachability: Mutex<Reachability>,
     news: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
-struct Connections {
-    /// The most recently used last.
-    idle: VecDeque<(Instant, RequestSender)>,
+struct Reachability {
     refused_at: Option<Instant>,
     node_is_down: CancellationToken,
 }
@@ -87,7 +88,8 @@ impl Upstream {
             is_draining: AtomicBool::new(false),
             keeps_connections: AtomicBool::new(false),
             in_the_way: CancellationToken::new(),
-            connections: Mutex::default(),
+            idle: Default::default(),
+            reachability: Mutex::default(),
             news,
         }
     }
@@ -97,7 +99,7 @@ impl Upstream {
     }
 
     pub fn is_avoided(&self) -> bool {
-        lock(&self.connections).refused_at.is_some_and(|at| at.elapsed() < AVOIDED_FOR)
+        lock(&self.reachability).refused_at.is_some_and(|at| at.elapsed() < AVOIDED_FOR)
     }
 
     pub fn begin_draining(&self) {
@@ -105,7 +107,7 @@ impl Upstream {
     }
 
     pub fn set_node_down(&self, is_down: bool) {
-        let token = &mut lock(&self.connections).node_is_down;
+        let token = &mut lock(&self.reachability).node_is_down;
         if is_down {
             token.cancel();
         } else if token.is_cancelled() {
@@ -114,7 +116,9 @@ impl Upstream {
     }
 
     pub fn close_idle_connections(&self) {
-        lock(&self.connections).idle.retain(|(since, _)| since.elapsed() < REUSED_FOR);
+        for idle in &self.idle {
+            lock(idle).retain(|(since, _)| since.elapsed() < REUSED_FOR);
+        }
     }
 
     pub fn lease(self: &Arc<Self>) -> Lease {
@@ -123,7 +127,7 @@ impl Upstream {
     }
 
     fn take_idle(&self, reuse: Reuse) -> Option<RequestSender> {
-        let idle = &mut lock(&self.connections).idle;
+        let mut idle = lock(&self.idle[workers::current()]);
         loop {
             let (since, sender) = match reuse {
                 Reuse::None => return None,
@@ -140,15 +144,15 @@ impl Upstream {
     }
 
     fn keep_idle(&self, sender: RequestSender) {
-        lock(&self.connections).idle.push_back((Instant::now(), sender));
+        lock(&self.idle[workers::current()]).push_back((Instant::now(), sender));
     }
 
     async fn connect(&self, transport: &Transport) -> io::Result<RequestSender> {
-        let node_is_down = lock(&self.connections).node_is_down.clone();
+        let node_is_down = lock(&self.reachability).node_is_down.clone();
         // The handshakes would otherwise add kilobytes to the future of every request.
         let connected = Box::pin(transport.connect(self.task.address, node_is_down)).await;
 
-        lock(&self.connections).refused_at = connected.is_err().then(Instant::now);
+        lock(&self.reachability).refused_at = connected.is_err().then(Instant::now);
         connected
     }
 }

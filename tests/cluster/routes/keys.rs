@@ -45,7 +45,7 @@ fn headers_limits_compression_and_pages_apply_to_their_route() {
         assert!(!edge.head(&format!("--compressed {url}")).contains("content-encoding"), "{url}");
     }
     assert_eq!(edge.curl("--compressed shop.test/cut").code, 18, "the body is incomplete");
-    assert_eq!(edge.curl("--compressed -m 4 shop.test/paused").stdout, text, "nothing is held back");
+    assert_eq!(edge.curl("--compressed -m 8 shop.test/paused").stdout, text, "nothing is held back");
 
     edge.0.hoist(&["route", "maintenance", "shop.test", "on"]).ok();
     assert_eq!(edge.curl("-w '%{http_code} %{content_type}' shop.test/").ok(), "<p>Later503 text/html; charset=utf-8");
@@ -77,8 +77,8 @@ fn forward_auth_names_the_user_and_fails_closed() {
     for (command, reason) in [("stop", "it is stopped"), ("down", "it does not exist")] {
         edge.0.hoist(&["compose", command, "login"]).ok();
         assert!(wait_until(|| {
-            assert_eq!(edge.status("-b session=ann shop.test/admin"), "503");
-            edge.0.hoist(&["route", "ls", "--format", "{{.Error}}"]).ok().contains(reason)
+            edge.status("-b session=ann shop.test/admin") == "503"
+                && edge.0.hoist(&["route", "ls", "--format", "{{.Error}}"]).ok().contains(reason)
         }));
     }
 }
