@@ -27,6 +27,7 @@ mod service;
 mod settings;
 mod signals;
 mod tls;
+mod users;
 
 pub use error::DaemonError;
 pub use settings::DaemonSettings;

@@ -17,6 +17,8 @@ pub fn main() -> ExitCode {
     hoist_runtime::guard();
     if let Some(code) = daemon::names::run_if_asked()
         .or_else(hoist_proxy::run_if_invoked)
+        .or_else(|| hoist_cli::commands::gpu::run_probe_if_invoked(std::env::args_os()))
+        .or_else(|| hoist_device::run_cuda_test_if_invoked(std::env::args_os()))
         .or_else(hoist_engine::run_thaw_helper_if_invoked)
         .or_else(|| hoist_device::cdi::run_hook_if_invoked(std::env::args_os()))
     {

@@ -45,6 +45,8 @@ impl Worker {
 
                 worker.clearing().remove(&task.name);
                 if stopped.is_ok() {
+                    // A failure is logged; no manager knows the task to which it could be reported.
+                    let _ = crate::task::run_epilog(&*worker.inner.machine, &task, None).await;
                     worker.note_left(&task.id);
                 }
             });

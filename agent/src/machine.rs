@@ -4,7 +4,10 @@ use std::io;
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Claim, ClusterNetwork, ClusterVolume, FoundSessionFiles, NodeDescription, ProxyReport, RouteTable},
+    spec::{
+        Claim, ClusterNetwork, ClusterVolume, FoundSessionFiles, JobDirectory, NodeDescription, NodeFault,
+        NodeFaultSource, NodeScript, ProxyReport, RouteTable,
+    },
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use tokio::sync::watch;
@@ -30,6 +33,22 @@ pub trait Machine: Containers {
 
     /// Returns how tasks have used their devices, in the manager's format; empty if that is not measured.
     async fn device_uses(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    /// Runs a partition's prolog, epilog or health check.
+    async fn run_script(&self, script: &NodeScript, source: NodeFaultSource) -> Result<(), NodeFault> {
+        Err(NodeFault { source, reason: format!("this machine cannot run {:?}", script.command) })
+    }
+
+    /// Checks that the disk has room for a job.
+    fn check_disk(&self) -> Result<(), NodeFault> {
+        Ok(())
+    }
+
+    /// Returns those of a job's directories that are missing, hang, or seem not to be mounted.
+    async fn missing_directories(&self, needed: &[JobDirectory]) -> Vec<JobDirectory> {
+        let _ = needed;
         Vec::new()
     }
 

@@ -55,6 +55,8 @@ pub(crate) struct WorkerInner {
     pub(crate) claims: ClaimReporter,
     pub(crate) starting: task::StartingContainers,
     pub(crate) withdrawals: WithdrawalClient,
+    /// The partitions' health checks that have passed before a job since the agent started.
+    pub(crate) passed_checks: tokio::sync::Mutex<BTreeSet<String>>,
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
     tasks: Mutex<TaskLoops>,
@@ -111,6 +113,7 @@ impl Worker {
             claims: ClaimReporter::default(),
             starting: task::StartingContainers::default(),
             withdrawals: WithdrawalClient::default(),
+            passed_checks: tokio::sync::Mutex::default(),
             cancel,
             tasks: Mutex::default(),
             clearing: Mutex::default(),
@@ -351,6 +354,8 @@ impl Worker {
                         || known.spec != task.spec
                         || known.name != task.name
                         || known.signal != task.signal
+                        || known.job_orders != task.job_orders
+                        || known.freeze != task.freeze
                         || known.is_on_trial != task.is_on_trial;
                     *known = task.clone();
                     // The agent's own status is newer, unless the last agent had no time to save it.

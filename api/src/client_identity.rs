@@ -1,16 +1,15 @@
 //! Identifies the client of a connection.
 
-use std::{convert::Infallible, ffi::CString, sync::Arc};
+use std::{convert::Infallible, sync::Arc};
 
 use axum::{
     extract::FromRequestParts,
     http::{Extensions, HeaderMap, HeaderValue, Request, Uri, request::Parts},
 };
 use hoist_proto::spec::{QueueCaller, RunAs};
-use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixStream;
 
-use super::stream::connection::ClientSocket;
+use super::{stream::connection::ClientSocket, user_database};
 
 /// The header with the caller's uid in a request that another manager has forwarded. It is ignored in all other
 /// requests.
@@ -32,8 +31,8 @@ pub struct ClientIdentity {
     run_as: Option<Arc<RunAs>>,
     /// The name with which a user has signed in to the dashboard from another machine.
     person: Option<Arc<str>>,
-    /// Set for a command inside a job, which acts as the job's owner.
-    job: Option<Arc<QueueCaller>>,
+    /// Set once the caller has been looked up. A command inside a job acts as the job's owner.
+    identified: Option<Arc<QueueCaller>>,
 }
 
 /// Marks a request that arrived under [`UNPRIVILEGED_PATH_PREFIX`].
@@ -61,10 +60,12 @@ impl ClientIdentity {
     pub async fn unprivileged(stream: &UnixStream) -> Option<Self> {
         let credentials = stream.peer_cred().ok()?;
         let (uid, gid) = (credentials.uid(), credentials.gid());
-        // The groups may come from a directory service, which can take a while.
-        let mut groups = hoist_toolbox::blocking(move || groups(uid, gid)).await;
+        // If this fails, the queue adds the missing groups when a job starts.
+        let account = user_database::account(uid).await;
+        let mut groups: Vec<u32> = account.into_iter().flat_map(|account| account.gids).collect();
         // A login may have further ones, from PAM or `newgrp`.
-        groups.extend(hoist_runtime::inherit::peer_groups(stream).ok()?.into_iter().filter(|group| *group != gid));
+        groups.extend(hoist_runtime::inherit::peer_groups(stream).ok()?);
+        groups.retain(|group| *group != gid);
         groups.sort_unstable();
         groups.dedup();
         Some(Self {
@@ -133,27 +134,23 @@ impl ClientIdentity {
         self.speaks_for_others
     }
 
-    /// Returns the name that jobs use for the caller: the user name, or the uid if the host has no name for it.
+    /// Returns the caller as the queue knows them. One who has not been looked up is named by their uid.
     pub fn caller(&self) -> QueueCaller {
-        if let Some(caller) = &self.job {
+        if let Some(caller) = &self.identified {
             return QueueCaller::clone(caller);
         }
-        let run_as = self.run_as.as_deref().cloned();
-        let Some(uid) = self.uid else { return QueueCaller { user: "nobody".into(), uid: None, run_as, job: None } };
-        let name = User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|user| user.name);
-        QueueCaller { user: name.unwrap_or_else(|| uid.to_string()), uid: Some(uid), run_as, job: None }
+
+        let user = match self.uid {
+            None => "nobody".to_owned(),
+            Some(0) => "root".to_owned(),
+            Some(uid) => uid.to_string(),
+        };
+        QueueCaller { user, uid: self.uid, run_as: self.run_as.as_deref().cloned(), ..QueueCaller::default() }
     }
 }
 
 /// The user and group of a caller whom the forwarding node does not name.
 const NOBODY_ID: u32 = 65_534;
-
-/// Returns the supplementary groups of a user, as at login.
-fn groups(uid: u32, gid: u32) -> Vec<u32> {
-    let name = User::from_uid(Uid::from_raw(uid)).ok().flatten().and_then(|user| CString::new(user.name).ok());
-    let groups = name.and_then(|name| getgrouplist(&name, Gid::from_raw(gid)).ok()).unwrap_or_default();
-    groups.into_iter().map(Gid::as_raw).filter(|group| *group != gid).collect()
-}
 
 /// Removes the prefix from the path of a request that another node forwards for an unprivileged caller.
 pub fn strip_unprivileged<B>(request: &mut Request<B>) {
@@ -166,10 +163,10 @@ pub fn strip_unprivileged<B>(request: &mut Request<B>) {
     }
 }
 
-/// Lets a request continue in the name of a job's owner. If it is forwarded, the next node checks the job's token again.
-pub fn mark_from_job<B>(request: &mut Request<B>, caller: QueueCaller) {
+/// Lets a request continue in the name of a user. If it is forwarded, the next node identifies them again.
+pub fn mark_identified<B>(request: &mut Request<B>, caller: QueueCaller) {
     let peer = request.extensions().get::<ClientIdentity>().cloned().unwrap_or_default();
-    request.extensions_mut().insert(ClientIdentity { job: Some(Arc::new(caller)), ..peer });
+    request.extensions_mut().insert(ClientIdentity { identified: Some(Arc::new(caller)), ..peer });
 }
 
 /// Lets a request continue with the daemon's own rights, once it is known that the caller may make it.

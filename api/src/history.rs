@@ -19,7 +19,7 @@ use crate::{ApiState, client_identity::ClientIdentity};
 const MAX_HISTORY_ENTRIES: usize = 1000;
 
 /// Maps the last path segment of a mutating request to a description of the action.
-const ACTIONS_BY_PATH: [(&str, &str); 28] = [
+const ACTIONS_BY_PATH: [(&str, &str); 31] = [
     ("create", "created"),
     ("start", "started"),
     ("stop", "stopped"),
@@ -43,6 +43,9 @@ const ACTIONS_BY_PATH: [(&str, &str); 28] = [
     ("hold", "held"),
     ("release", "released"),
     ("requeue", "queued again"),
+    ("requeue-hold", "queued again and held"),
+    ("suspend", "suspended"),
+    ("signal", "sent a signal to"),
     ("rotate", "replaced"),
     ("rebalance", "rebalanced"),
     ("init", "started"),

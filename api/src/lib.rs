@@ -33,6 +33,7 @@ mod serve;
 mod state;
 pub mod stream;
 pub mod translate;
+mod user_database;
 pub mod version;
 mod visitors;
 
@@ -53,6 +54,7 @@ pub use hoist::node_call::call_node;
 pub use hoist::node_reports::{condition_of, cpu_of, read_from_node};
 pub use hoist::node_sessions::copy_session_files;
 pub use hoist::node_usage::{NodeUsage, UsageCounters, own_usage};
+pub use hoist::node_users::look_up_user;
 pub use hoist::routes::cluster_routes;
 pub use hoist::volume_steps::{VolumeWork, copy_pass, examine_on, take_step};
 pub use proxy::RemoteExecs;

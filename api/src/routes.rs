@@ -79,6 +79,7 @@ const ROUTES: &[ApiRoute] = &[
     here("/commit", || post(changes::commit)),
     container_in_body("/hoist/v1/exec", || post(hoist::exec::exec)).for_workers(),
     container("/hoist/v1/containers/{id}/connect", || post(hoist::connect::connect)).for_workers(),
+    container("/hoist/v1/containers/{id}/signal", || post(hoist::job_control::signal)).for_workers(),
     container("/hoist/v1/containers/{id}/image", || get(images::inspect::of_container)),
     container("/hoist/v1/containers/{id}/publish-ports", || post(hoist::ports::publish)),
     container("/hoist/v1/containers/{id}/withhold-ports", || post(hoist::ports::withhold)),
@@ -173,10 +174,13 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/node/claims", || get(hoist::data::own_claims)),
     here("/hoist/v1/node/condition", || get(hoist::node_reports::condition)),
     here("/hoist/v1/node/cpu", || post(hoist::node_reports::cpu)),
+    here("/hoist/v1/node/health", || post(hoist::node_health::check)),
+    here("/hoist/v1/node/directory", || post(hoist::node_health::examine)),
     here("/hoist/v1/node/sessions", || post(hoist::node_sessions::query)),
     here("/hoist/v1/node/sessions/{id}", || {
         get(hoist::node_sessions::send_files).put(hoist::node_sessions::receive_files)
     }),
+    here("/hoist/v1/node/users", || post(hoist::node_users::query)),
     here("/hoist/v1/node/usage", || get(hoist::node_usage::usage)),
     here("/hoist/v1/images/fetch", || post(hoist::distribution::fetch)),
     here("/hoist/v1/images/keep", || post(hoist::image_copies::keep)),
@@ -255,10 +259,16 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/jobs/{name}/hold", || post(hoist::jobs::hold)).for_workers(),
     leader("/hoist/v1/jobs/{name}/release", || post(hoist::jobs::release)).for_workers(),
     leader("/hoist/v1/jobs/{name}/requeue", || post(hoist::jobs::requeue)).for_workers(),
+    leader("/hoist/v1/jobs/{name}/requeue-hold", || post(hoist::job_control::requeue_hold)).for_workers(),
+    leader("/hoist/v1/jobs/{name}/suspend", || post(hoist::job_control::suspend)).for_workers(),
+    leader("/hoist/v1/jobs/{name}/resume", || post(hoist::job_control::resume)).for_workers(),
+    leader("/hoist/v1/jobs/{name}/attend", || get(hoist::job_attendance::attend)).for_workers(),
     leader("/hoist/v1/jobs/{name}/start", || get(hoist::jobs::start)).for_workers(),
     leader("/hoist/v1/sessions", || get(hoist::sessions::list).post(hoist::sessions::create)).for_workers(),
     leader("/hoist/v1/sessions/{name}", || get(hoist::sessions::inspect).delete(hoist::sessions::remove)).for_workers(),
     leader("/hoist/v1/sessions/{name}/start", || post(hoist::sessions::start)).for_workers(),
+    leader("/hoist/v1/sessions/{name}/update", || post(hoist::sessions::update)).for_workers(),
+    leader("/hoist/v1/sessions/{name}/host-key", || post(hoist::sessions::host_key)).for_workers(),
     leader("/hoist/v1/sessions/{name}/stop", || post(hoist::sessions::stop)).for_workers(),
     leader("/hoist/v1/crons", || get(hoist::jobs::crons).post(hoist::jobs::add_cron)).for_workers(),
     leader("/hoist/v1/crons/{name}", || delete(hoist::jobs::remove_cron)).for_workers(),
@@ -270,6 +280,7 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/queue/check", || post(hoist::jobs::check)).for_workers(),
     here("/hoist/v1/queue/images", || get(hoist::job_images::find).post(hoist::job_images::upload)).for_workers(),
     leader("/hoist/v1/usage", || get(hoist::jobs::usage)).for_workers(),
+    leader("/hoist/v1/usage/budgets", || get(hoist::jobs::budgets)).for_workers(),
 ];
 
 /// Returns a route that is answered by the node that receives the request.

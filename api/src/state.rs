@@ -64,6 +64,8 @@ pub struct DaemonFacts {
     pub address_pools: Vec<(String, u8)>,
     /// The default address at which other nodes reach this one; if empty, it is detected.
     pub advertise: String,
+    /// The group whose members may use the daemon's socket.
+    pub socket_group: Option<u32>,
 }
 
 /// Facts that can change while the daemon runs.

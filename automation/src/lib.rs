@@ -7,6 +7,7 @@
 //! - `certificates` obtains and renews the certificates of routed hosts.
 //! - `moves` takes volumes to other nodes. The control plane's loops for backups and for copies of images run here too.
 //! - `checkpoints` copies volumes before an update with `undo_data`, and restores them if it fails.
+//! - `node_health` keeps jobs from nodes that fail their health check, or have lost a file system.
 //! - `prefetch` downloads the images of jobs while they wait.
 //! - `sessions` gives interactive sessions their files when they start, and stops them when they are idle.
 //!
@@ -20,8 +21,10 @@ mod certificates;
 mod checkpoints;
 mod follow;
 mod moves;
+mod node_health;
 mod notify;
 mod prefetch;
+mod session_notice;
 mod sessions;
 mod sleep;
 
@@ -53,6 +56,8 @@ async fn lead(leader: &Leader) {
         supervise("prefetching", || prefetch::run(leader)),
         supervise("image copies", || leader.control.keep_image_copies()),
         supervise("sessions", || sessions::run(leader)),
+        supervise("health checks", || node_health::checks::run(leader)),
+        supervise("admission of jobs", || node_health::admission::run(leader)),
         supervise("sleep", || sleep::run(leader)),
         supervise("certificates", || certificates::run(leader)),
         supervise("moves", || moves::run(leader)),

@@ -12,7 +12,7 @@ use hoist_proto::{
 use hoist_store::{Tables, WatchWakeup};
 use tokio::time::{Instant, sleep};
 
-use crate::Leader;
+use crate::{Leader, session_notice::StopNotice};
 
 /// Between two readings, a stop is noticed within this time.
 const MAX_WATCH_PAUSE: Duration = Duration::from_secs(1);
@@ -122,11 +122,27 @@ struct IdleWatch {
     last: Option<(Instant, SessionActivity)>,
     idle_for: Duration,
     next_reading: Instant,
+    announced: Option<StopNotice>,
 }
 
 impl IdleWatch {
     fn new(attempt: ServiceId) -> Self {
-        Self { attempt, last: None, idle_for: Duration::ZERO, next_reading: Instant::now() }
+        Self { attempt, last: None, idle_for: Duration::ZERO, next_reading: Instant::now(), announced: None }
+    }
+
+    async fn announce_stop(&mut self, leader: &Leader, job: &Job, node: &Node, files: &SessionFiles) {
+        let due = StopNotice::due(job, leader.now());
+        let Some(notice) = due.filter(|notice| self.announced.as_ref() != Some(notice)) else { return };
+
+        let text = format!("hoist: session {}: {}", job.spec.name, notice.text(leader.now()));
+        let query = SessionQuery { container: files.container.clone(), measure: false, warning: Some(text) };
+        match ask(leader, node, query).await {
+            Ok(_) => {
+                tracing::info!(job = %job.id, ?notice, "warned the terminals of a session");
+                self.announced = Some(notice);
+            }
+            Err(error) => tracing::debug!(job = %job.id, %error, "cannot warn the terminals of a session now"),
+        }
     }
 
     async fn step(
@@ -136,15 +152,23 @@ impl IdleWatch {
         node: &Node,
         files: &SessionFiles,
     ) -> Result<(), ControlError> {
+        self.announce_stop(leader, job, node, files).await;
+        if job.status.leaving.is_some() {
+            sleep(MAX_WATCH_PAUSE).await;
+            return Ok(());
+        }
+
         if self.next_reading > Instant::now() {
             tokio::time::sleep_until(self.next_reading.min(Instant::now() + MAX_WATCH_PAUSE)).await;
             return Ok(());
         }
-        let limit = job.spec.session.as_ref().and_then(|session| session.idle).unwrap_or(Duration::MAX);
+        let limit = leader.control.session_idle_limit(job).unwrap_or(Duration::MAX);
         let interval = (limit / 8).clamp(SAMPLE_INTERVALS.0, SAMPLE_INTERVALS.1);
         self.next_reading = Instant::now() + interval;
         let query = SessionQuery { container: files.container.clone(), ..SessionQuery::default() };
         let activity = ask(leader, node, query.clone()).await.ok().and_then(|reading| reading.activity);
+        // A frozen session cannot be used, so it is not idle.
+        let activity = activity.filter(|_| !job.is_suspended());
         self.record(Instant::now(), activity, interval);
         if activity.is_none() {
             return Ok(());

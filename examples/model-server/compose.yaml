@@ -13,6 +13,11 @@ services:
     volumes: ["./serve.py:/serve.py:ro"]
     init: true
     gpus: [{ count: 1 }]
+    # Requests are held until this passes. llama.cpp, for one, opens its port before it has loaded its model.
+    healthcheck:
+      test: [CMD, python3, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:8000/health')"]
+      start_period: 5m
+      start_interval: 1s
     # A request waits this long for a GPU and for the model to load, and then gets 503 with Retry-After.
     x-hoist-route: { host: model.localhost, port: 8000, wait: 5m }
     x-hoist-scale: { min: 0, max: 4, idle: "${IDLE:-10m}", requests: 16 }

@@ -9,6 +9,10 @@ SLOPE, OFFSET = 3.0, 2.0
 
 class Predictions(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
+        if self.path == "/health":
+            self.send_response(200)
+            return self.end_headers()
+
         try:
             x = float(parse_qs(urlsplit(self.path).query)["x"][0])
         except (KeyError, ValueError):

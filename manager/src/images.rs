@@ -207,6 +207,11 @@ pub trait ImageSource: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Returns the user databases of the nodes, if there are real ones.
+    fn users(&self) -> Option<std::sync::Arc<dyn crate::users::UserDirectory>> {
+        None
+    }
+
     /// Removes an image by name, if nothing uses it (`down --rmi`); returns whether it was removed.
     fn remove<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Result<bool, String>> + Send + 'a>>;
 }

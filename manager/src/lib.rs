@@ -51,6 +51,7 @@ mod sweep;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod users;
 
 pub use backup::ClusterBackup;
 pub use error::ManagerError;

@@ -180,6 +180,7 @@ impl Manager {
         let me = raft.status().borrow().id;
         let alone = matches!(raft.members().await.as_slice(), [only] if only.voter && only.id == me);
         let loops = LeaderLoopContext {
+            attendance: control.inner.attendance.clone(),
             store: store.clone(),
             raft: raft.clone(),
             dispatcher: dispatcher.clone(),
@@ -290,6 +291,7 @@ impl Manager {
 
 /// Everything that the leader's loops need.
 struct LeaderLoopContext {
+    attendance: crate::jobs::attendance::Attendance,
     store: Store,
     raft: Raft,
     dispatcher: Dispatcher,
@@ -312,6 +314,8 @@ impl LeaderLoopContext {
             "queue",
             queue::run(store.clone(), self.dispatcher.device_usage(), self.images.clone(), token.clone()),
         ));
+        let attendance = crate::jobs::attendance::run(store.clone(), self.attendance.clone(), token.clone());
+        loops.spawn(named("attendance loop", attendance));
         loops.spawn(named("revisions' loop", revisions::run(store.clone(), token.clone())));
         loops.spawn(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));
         loops.spawn(named("protocol version loop", protocol_version::run(store.clone(), token.clone())));

@@ -35,6 +35,8 @@ pub const TASK_SERVICE: &str = "hoist.service.id";
 pub const PRE_START_OF: &str = "hoist.pre_start.of";
 /// The id of the job that a service, its containers and its networks belong to.
 pub const JOB: &str = "hoist.job.id";
+/// Marks the jobs of `hoist gpu check`, in which Hoist's own program loads a GPU's driver.
+pub const GPU_CHECK: &str = "hoist.gpu-check";
 /// The name of the interactive session whose files a container has.
 pub const SESSION: &str = "hoist.session";
 /// The digest of the definition from which a task's container was created.

@@ -101,6 +101,7 @@ pub async fn build(
     }
     options.runtimes = settings.runtimes();
     options.devices = settings.devices()?;
+    options.devices.keep_drained_in(options.data_root.join("drained-devices.json"));
     options.image_keep_free = settings.image_keep_free()?;
     let engine = Engine::open(options).await.map_err(DaemonError::part("cannot start the engine"))?;
     tracing::debug!("opened the engine");

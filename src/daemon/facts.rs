@@ -22,6 +22,7 @@ pub fn gather(
         insecure_registries: settings.insecure_registries.clone(),
         registry_mirrors: settings.registry_mirrors.clone(),
         address_pools,
+        socket_group: super::listener::group_id(settings.group.as_deref())?,
         advertise: settings.swarm_default_advertise_addr.clone().unwrap_or_default(),
     })
 }

@@ -9,7 +9,7 @@ use std::{
 
 use hoist_engine::{ContainerListOptions, Engine};
 use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullNames, PullOptions, PullPolicy, Reference};
-use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage, VolumeSource};
+use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage, UserDirectory, VolumeSource};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
@@ -194,6 +194,10 @@ impl ImageSource for LocalImages {
         events: &'a Sender<ProjectEvent>,
     ) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send + 'a>> {
         Box::pin(async move { self.fetch(wanted, events).await.map_err(|error| error.message) })
+    }
+
+    fn users(&self) -> Option<Arc<dyn UserDirectory>> {
+        Some(Arc::new(super::users::NodeUsers { api: self.api.clone() }))
     }
 
     fn keep_on<'a>(

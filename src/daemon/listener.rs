@@ -191,7 +191,7 @@ fn inherited(host: &str, settings: &DaemonSettings) -> Result<Vec<ApiListener>, 
         .collect()
 }
 
-fn group_id(asked: Option<&str>) -> Result<Option<u32>, DaemonError> {
+pub(super) fn group_id(asked: Option<&str>) -> Result<Option<u32>, DaemonError> {
     let table = fs_err::read_to_string("/etc/group").unwrap_or_default();
     let find = |name: &str| {
         table.lines().find_map(|line| {

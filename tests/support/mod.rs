@@ -10,6 +10,7 @@ pub mod logs;
 pub mod postgres;
 pub mod shop;
 pub mod site;
+pub mod slurm;
 pub mod user;
 pub mod wait;
 pub mod webhook;

@@ -20,6 +20,7 @@ use crate::measure::{self, MeasuredDevice, UsageByHolder};
 use crate::nvidia::{self, NvidiaGpus};
 use crate::{Assigned, DeviceError, Result, char_links};
 
+mod drained;
 mod specify;
 mod state;
 
@@ -317,7 +318,7 @@ impl DeviceManager {
         self.wait_for_driver();
         let mut state = self.state();
         let key = state.key(kind, name)?;
-        state.aside.insert(key, reason.to_owned());
+        state.change_drained(|drained| drop(drained.insert(key, reason.to_owned())))?;
         self.update_watch_state(&state);
         self.changed();
         Ok(())
@@ -331,6 +332,7 @@ impl DeviceManager {
         self.wait_for_driver();
         let mut state = self.state();
         let key = state.key(kind, name)?;
+        state.change_drained(|drained| drop(drained.remove(&key)))?;
         state.clear_problems(&key);
         self.update_watch_state(&state);
         if kind == nvidia::NVIDIA_GPU_KIND {

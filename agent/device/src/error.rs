@@ -49,6 +49,8 @@ pub enum DeviceError {
     /// A device's node or file does not exist.
     #[error("{0}")]
     Missing(String),
+    #[error("cannot record the drained devices in {}: {reason}", path.display())]
+    NotSaved { path: PathBuf, reason: String },
 }
 
 impl From<hoist_choice::ChoiceError> for DeviceError {

@@ -197,6 +197,11 @@ impl DeviceGrant {
         self.compat = cdi::complete_loader_libraries(&mut self.libraries, image, compat);
     }
 
+    /// Describes the problem if the driver is too old for the CUDA that the adapted image requires in its variables.
+    pub fn unmet_cuda_requirement(&self, env: &[String]) -> Option<String> {
+        cdi::unmet_requirement(env, self.driver.as_ref().filter(|_| self.compat.is_none())?)
+    }
+
     /// Makes processes find the image's newer libraries through `LD_LIBRARY_PATH`, for when the loader's cache is not
     /// written. `env` are the container's variables.
     pub fn without_cache(&mut self, env: &[String]) {
@@ -247,6 +252,10 @@ mod tests {
     struct FakeImageFiles(Vec<&'static str>);
 
     impl cdi::ImageFileLookup for FakeImageFiles {
+        fn read_start(&self, _: &str, _: u64) -> Option<Vec<u8>> {
+            None
+        }
+
         fn is_dir(&self, path: &str) -> bool {
             self.0.iter().any(|there| there.starts_with(&format!("{path}/")))
         }

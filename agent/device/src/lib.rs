@@ -18,6 +18,7 @@ mod cache_file;
 pub mod cdi;
 mod char_links;
 mod check_result;
+mod cuda_test;
 mod devices;
 mod error;
 mod grant;
@@ -31,6 +32,7 @@ pub use cache_file::add_to_loader_cache;
 pub use hoist_choice::{DeviceHold, DeviceShare, ParsedDeviceRequest};
 pub use hoist_proto::spec::AssignedDevice as Assigned;
 
+pub use cuda_test::run_cuda_test_if_invoked;
 pub use devices::{DeviceManager, DeviceOptions};
 pub use error::DeviceError;
 pub use grant::DeviceGrant;

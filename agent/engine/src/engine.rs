@@ -6,6 +6,7 @@ mod data;
 mod exec;
 mod files;
 mod freeze;
+mod job_signals;
 mod task_images;
 
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ use crate::selinux::Selinux;
 use crate::streams::{AttachedStreams, LogStream};
 use crate::{EngineError, Result};
 pub use freeze::{FrozenContainers, run_thaw_helper_if_invoked};
+pub use job_signals::JobSignalTarget;
 
 /// The containers of one machine. Clones share one engine.
 #[derive(Clone)]
@@ -59,6 +61,7 @@ impl Engine {
             registry: ContainerRegistry::default(),
             starter: SupervisorStarter::new(options.heir.clone())?,
             execs: ExecRegistry::default(),
+            job_shares: Default::default(),
             metrics: EngineMetrics::default(),
             runtimes: RwLock::new(Arc::new(options.runtimes.clone())),
             wide: RwLock::new(None),

@@ -9,7 +9,7 @@ use hoist_proto::spec::Security;
 use hoist_runtime::supervisor::{SupervisorReply, SupervisorRequest};
 use tokio::io::unix::AsyncFd;
 
-use crate::container::{ContainerHandle, Exec};
+use crate::container::{ContainerHandle, Exec, JobShare};
 use crate::inner::EngineInner;
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerStatus, ExecInfo, ExecSpec, TerminalSize};
@@ -87,8 +87,10 @@ impl EngineInner {
             let attributes = [("execID", exec.id.to_string()), ("exitCode", code.to_string())];
             engine.publish(&handle, "exec_die", &attributes);
             drop(channel);
-            engine.closing.run_until_cancelled(tokio::time::sleep(BACKGROUND_OUTPUT_GRACE)).await;
-            ending.cancel();
+            if !exec.spec.waits_for_output {
+                engine.closing.run_until_cancelled(tokio::time::sleep(BACKGROUND_OUTPUT_GRACE)).await;
+                ending.cancel();
+            }
         });
         Ok(run.attached)
     }
@@ -211,7 +213,7 @@ impl RunningExec {
             env.push("TERM=xterm".into());
         }
         let cwd = spec.working_dir.as_deref().filter(|dir| !dir.is_empty()).unwrap_or(&record.effective.working_dir);
-        let process = process(&ProcessInput {
+        let mut process = process(&ProcessInput {
             args: spec.command.clone(),
             env: with_home(&env, &user),
             cwd,
@@ -223,6 +225,12 @@ impl RunningExec {
             selinux: &engine.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux).process,
             spec: &record.spec,
         })?;
+        if let Some(cpus) = record.spec.isolation.as_ref().and_then(|_| JobShare::read(&handle.run_dir)?.affinity()) {
+            let mut affinity = oci_spec::runtime::ExecCPUAffinity::default();
+            affinity.set_initial(Some(cpus));
+            process.set_exec_cpu_affinity(Some(affinity));
+        }
+
         let channel = SupervisorChannel::open(&handle.run_dir)?;
         let size = size.or(spec.size);
         let request = SupervisorRequest::Exec { process: Box::new(process), tty: spec.tty, size, contained };

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::cluster::ClusterData;
 use crate::cluster_networks::ClusterNetworkProvider;
-use crate::container::{ContainerHandle, ContainerRegistry, ExecRegistry};
+use crate::container::{ContainerHandle, ContainerRegistry, ExecRegistry, JobShares};
 use crate::defaults::ContainerDefaults;
 use crate::events::{EventActor, EventBus};
 use crate::io::SupervisorStarter;
@@ -91,6 +91,7 @@ pub(crate) struct EngineInner {
     pub registry: ContainerRegistry,
     pub starter: SupervisorStarter,
     pub execs: ExecRegistry,
+    pub job_shares: JobShares,
     pub metrics: EngineMetrics,
     /// The runtimes that containers can use now.
     pub runtimes: RwLock<Arc<OciRuntimes>>,

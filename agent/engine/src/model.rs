@@ -331,6 +331,8 @@ pub struct AttachOptions {
 pub struct ExecSpec {
     /// Whether all processes that it has started are terminated when it exits.
     pub is_contained: bool,
+    /// Whether its output lasts until the processes that it has started have closed it too.
+    pub waits_for_output: bool,
     pub command: Vec<String>,
     pub env: Vec<String>,
     pub user: Option<String>,

@@ -15,6 +15,7 @@ pub mod error;
 pub mod files;
 mod firewall;
 mod ident;
+pub mod interfaces;
 mod ipam;
 mod key;
 pub mod lab;

@@ -107,6 +107,12 @@ impl Containers for EngineMachine {
         self.inner.engine.kill(id, Some(signal)).await.map_err(|error| chain(&error))
     }
 
+    async fn set_frozen(&self, id: &str, frozen: bool) -> Result<(), String> {
+        let engine = &self.inner.engine;
+        let changed = if frozen { engine.pause(id).await } else { engine.unpause(id).await };
+        changed.map_err(|error| chain(&error))
+    }
+
     async fn stop(&self, id: &str, task: &Task) -> Result<(), String> {
         let options = StopOptions { timeout: task.spec.stop_timeout.map(StopTimeout::After), ..StopOptions::default() };
         match self.inner.engine.stop(id, options).await {

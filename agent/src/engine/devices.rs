@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hoist_proto::spec::{ContainerSpec, DeviceMapping, DeviceRequest, Task, Ulimit};
+use hoist_toolbox::ids::AvailableIds;
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 
@@ -11,8 +12,11 @@ const DEVICES_LABEL: &str = "hoist.task.devices";
 /// The label of containers that belong to a job.
 const JOB_ID_LABEL: &str = "hoist.job.id";
 
-/// Makes a container request exactly the devices that its task was assigned.
+/// Makes a container request exactly the devices that its task was assigned. Every job also gets the node's fabric.
 pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
+    if spec.labels.contains_key(JOB_ID_LABEL) {
+        add_fabric(spec, Path::new("/dev/infiniband"));
+    }
     if task.devices.is_empty() {
         return;
     }
@@ -33,19 +37,20 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
             request.options.entry("share".into()).or_insert_with(|| "exclusive".into());
         }
         if task.devices.iter().any(|device| device.kind.ends_with("/gpu")) {
-            equip(spec, Path::new("/dev/infiniband"));
+            // PyTorch's loaders pass their data through it.
+            enlarge_shared_memory(spec);
         }
     }
     spec.resources.device_requests = requests;
     spec.labels.insert(DEVICES_LABEL.into(), text(task));
 }
 
-/// Adds the other resources that GPU programs need, and would have outside a container: PyTorch's loaders pass data
-/// through `/dev/shm`, and NCCL reaches the GPUs of other nodes over InfiniBand, using locked memory.
-fn equip(spec: &mut ContainerSpec, infiniband: &Path) {
-    enlarge_shared_memory(spec);
+/// Adds what MPI and NCCL need to reach other nodes over InfiniBand: its devices, and locked memory.
+fn add_fabric(spec: &mut ContainerSpec, infiniband: &Path) {
     if !spec.ulimits.iter().any(|limit| limit.name == "memlock") {
-        let may_raise = capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::SYS_RESOURCE));
+        // A capability in a user namespace does not count for limits.
+        let may_raise = !AvailableIds::are_mapped()
+            && capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::SYS_RESOURCE));
         let own = getrlimit(Resource::Memlock).maximum.and_then(|most| i64::try_from(most).ok());
         let most = if may_raise { -1 } else { own.unwrap_or(-1) };
         spec.ulimits.push(Ulimit { name: "memlock".into(), soft: most, hard: most });
@@ -132,15 +137,15 @@ mod tests {
     }
 
     #[test]
-    fn gpu_jobs_get_infiniband_and_keep_explicit_settings() {
+    fn jobs_get_infiniband_and_keep_explicit_settings() {
         let dir = tempfile::tempdir().unwrap();
         let mut spec = ContainerSpec { shm_size: Some(7), ..ContainerSpec::default() };
         spec.ulimits.push(Ulimit { name: "memlock".into(), soft: 1, hard: 1 });
-        equip(&mut spec, dir.path());
+        add_fabric(&mut spec, dir.path());
         assert_eq!((spec.shm_size, spec.ulimits.len(), spec.resources.devices.len()), (Some(7), 1, 0));
         std::fs::write(dir.path().join("uverbs0"), "").unwrap();
-        equip(&mut spec, dir.path());
-        equip(&mut spec, dir.path());
+        add_fabric(&mut spec, dir.path());
+        add_fabric(&mut spec, dir.path());
         assert_eq!(spec.resources.devices.len(), 1);
     }
 }

@@ -32,6 +32,7 @@ mod devices;
 mod drain;
 mod image_sources;
 mod images;
+mod job_interfaces;
 mod labels;
 mod mesh;
 mod networks;
@@ -59,12 +60,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_engine::{Engine, EventSubscription};
+use hoist_engine::{Engine, EventSubscription, node_health};
 use hoist_proto::{
     id::{NodeId, ServiceId},
     label::TASK,
     spec::{
-        Claim, ClusterNetwork, ClusterVolume, DeviceKind, FoundSessionFiles, NodeDescription, ProxyReport, RouteTable,
+        Claim, ClusterNetwork, ClusterVolume, DeviceKind, DirectoryState, FoundSessionFiles, JobDirectory,
+        NodeDescription, NodeFault, NodeFaultSource, NodeScript, ProxyReport, RouteTable,
     },
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
@@ -287,6 +289,27 @@ impl Machine for EngineMachine {
             }
             _ => Vec::new(),
         }
+    }
+
+    async fn run_script(&self, script: &NodeScript, source: NodeFaultSource) -> Result<(), NodeFault> {
+        node_health::run_script(script, source).await
+    }
+
+    fn check_disk(&self) -> Result<(), NodeFault> {
+        node_health::check_disk(self.inner.engine.data_root(), false)
+    }
+
+    async fn missing_directories(&self, needed: &[JobDirectory]) -> Vec<JobDirectory> {
+        let mut missing = Vec::new();
+        for directory in needed {
+            match node_health::examine_directory(self.inner.engine.data_root(), directory).await {
+                DirectoryState::Present { .. } | DirectoryState::Closed => {}
+                // The others may be below it, and take as long.
+                DirectoryState::Unresponsive => return [missing, vec![directory.clone()]].concat(),
+                _ => missing.push(directory.clone()),
+            }
+        }
+        missing
     }
 
     async fn load(&self) -> io::Result<Option<Vec<u8>>> {

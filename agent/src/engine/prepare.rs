@@ -83,6 +83,7 @@ impl EngineMachine {
         values.fill(&mut spec, strictly)?;
         self.fill_files(&mut spec, &values)?;
         self.equip_script(&mut spec).await;
+        self.name_interfaces(&mut spec).await?;
         say_where_it_runs(&mut spec, task);
         match self.inner.engine.create(spec).await {
             Ok(created) => {

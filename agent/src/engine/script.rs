@@ -42,6 +42,16 @@ impl OwnProgram {
     }
 }
 
+/// Adds the parts of the C library that a GPU's driver needs, although Hoist does not.
+fn add_driver_dependencies(files: &mut Vec<(String, PathBuf)>) {
+    let Some((_, libc)) = files.iter().find(|(name, _)| name == "libc.so.6").cloned() else { return };
+    for name in ["libdl.so.2", "libm.so.6", "libpthread.so.0", "librt.so.1"] {
+        if files.iter().all(|(known, _)| known != name) {
+            files.push((name.to_owned(), libc.with_file_name(name)));
+        }
+    }
+}
+
 /// Parses lines such as `libc.so.6 => /lib/libc.so.6 (0x7f…)`; the loader's has only a path.
 fn parse_libraries(listed: &str) -> Vec<(String, PathBuf)> {
     let library = |line: &str| {
@@ -54,25 +64,33 @@ fn parse_libraries(listed: &str) -> Vec<(String, PathBuf)> {
 }
 
 impl EngineMachine {
+    /// Returns the path of the helper binary on this node.
+    pub(super) fn helper_path(&self) -> PathBuf {
+        self.inner.dir.join(Path::new(JobBatch::HELPER_FILE).file_name().unwrap_or_default())
+    }
+
     /// Mounts this node's files for the commands of a script or a session. Other containers are left as they are.
     pub(super) async fn equip_script(&self, spec: &mut ContainerSpec) {
         let is_helper = |mount: &Mount| mount.source.as_deref() == Some(JobBatch::HELPER_MOUNT_SOURCE);
         if !spec.mounts.iter().any(is_helper) {
             return;
         }
-        let helper = self.inner.dir.join(Path::new(JobBatch::HELPER_FILE).file_name().unwrap_or_default());
+        let helper = self.helper_path();
         let mut sources = vec![helper.display().to_string()];
         spec.mounts
             .iter_mut()
             .filter(|mount| is_helper(mount))
             .for_each(|mount| mount.source = Some(sources[0].clone()));
         let inner = self.inner.clone();
-        let program = blocking(move || inner.program.files()).await;
+        let mut program = blocking(move || inner.program.files()).await;
+        if spec.labels.contains_key(label::GPU_CHECK) {
+            add_driver_dependencies(&mut program);
+        }
         let program = program.into_iter().map(|(name, path)| (path, format!("{}/{name}", JobBatch::PROGRAM_DIR)));
         // The directory is mounted, so that the job reaches the new socket after a restart of the daemon.
         let socket = (self.inner.engine.run_root().join(JobBatch::NODE_SOCKET_DIR), JobBatch::SOCKET_DIR.to_owned());
-        // Only scripts have a token for the queue.
-        let socket = (!spec.labels.contains_key(label::SESSION)).then_some(socket);
+        // Only scripts, and sessions that run as their owner, have a token for the queue.
+        let socket = (!spec.labels.contains_key(label::SESSION) || spec.run_as.is_some()).then_some(socket);
         for (path, target) in program.chain(socket).filter(|(path, _)| path.exists()) {
             let source = path.display().to_string();
             sources.push(source.clone());

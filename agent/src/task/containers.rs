@@ -65,6 +65,12 @@ pub trait Containers: Send + Sync + 'static {
     /// Sends a signal to a container's first process.
     async fn signal(&self, id: &str, signal: &str) -> Result<(), String>;
 
+    /// Freezes the processes of a running container, or thaws them.
+    async fn set_frozen(&self, id: &str, frozen: bool) -> Result<(), String> {
+        let _ = (id, frozen);
+        Err("this machine cannot freeze containers".into())
+    }
+
     /// Stops a container; succeeds if it is not running or does not exist.
     async fn stop(&self, id: &str, task: &Task) -> Result<(), String>;
 

@@ -37,8 +37,9 @@ pub(crate) struct TaskDriver {
     unwatched_exit: Option<Timestamp>,
     /// Whether the container's restart was due when the agent started; the engine then leaves it to the agent.
     pub(super) is_restart_held: bool,
-    /// Whether the manager's signal has been sent.
-    signalled: bool,
+    /// The round in which the manager's signal was last sent.
+    pub(super) signalled: Option<u8>,
+    pub(super) owes_epilog: bool,
     pub(super) waits_for_writer_since: Option<tokio::time::Instant>,
     /// Set when the node has moved to another cluster, in which case the container is left untouched.
     pub(super) left_alone: Arc<AtomicBool>,
@@ -57,6 +58,7 @@ pub(super) enum NextStep {
 impl TaskDriver {
     pub(crate) fn new(worker: Worker, desired: watch::Receiver<Task>, left_alone: Arc<AtomicBool>) -> Self {
         let status = desired.borrow().status.clone();
+        let owes_epilog = !status.state.is_final() && super::job::has_epilog(&desired.borrow());
         Self {
             saved: worker.inner.next_save.ended(),
             worker,
@@ -66,7 +68,8 @@ impl TaskDriver {
             retry: INITIAL_RETRY_DELAY,
             unwatched_exit: None,
             is_restart_held: false,
-            signalled: false,
+            signalled: None,
+            owes_epilog,
             waits_for_writer_since: None,
             left_alone,
         }
@@ -93,6 +96,9 @@ impl TaskDriver {
                 // The daemon is shutting down; the next one picks up any unfinished step.
                 () = cancel.cancelled() => break,
             };
+            if cancel.run_until_cancelled(Box::pin(self.finish_job())).await.is_none() {
+                break;
+            }
             let pause = match next {
                 NextStep::Again => continue,
                 NextStep::Wait => None,
@@ -112,7 +118,7 @@ impl TaskDriver {
             }
         }
         Box::pin(self.clear_away()).await;
-        if self.status.state.is_final() {
+        if self.status.state.is_final() && !self.owes_epilog {
             self.worker.note_left(&id);
         }
     }
@@ -188,6 +194,9 @@ impl TaskDriver {
                 NextStep::Pause(PREDECESSOR_POLL_INTERVAL)
             }
             TaskState::Accepted | TaskState::Preparing => {
+                if let Some(job) = task.spec.job.as_ref().filter(|_| state == TaskState::Accepted) {
+                    return self.admit_job(task, job).await;
+                }
                 self.report(TaskState::Preparing, "being prepared");
                 match self.prepare(task).await {
                     Ok(()) => self.report_ready(task).await,
@@ -332,6 +341,9 @@ impl TaskDriver {
             }
             return NextStep::Again;
         }
+        if let Some(next) = self.follow_freeze(task, &now).await {
+            return next;
+        }
         let is_unhealthy =
             now.state == TaskState::Running && !now.is_restarting() && now.health == HealthState::Unhealthy;
         if is_unhealthy {
@@ -364,19 +376,6 @@ impl TaskDriver {
         // `rm -f` kills the container first, which the restart policy must not take for a crash.
         self.machine().await_operation(id).await;
         self.machine().look(id, &self.status).await
-    }
-
-    /// Sends the signal that the manager requested to a running container. After a restart, the agent sends it again,
-    /// because it does not know whether its predecessor did.
-    async fn pass_signal_on(&mut self, task: &Task) {
-        let Some(signal) = task.signal.as_ref().filter(|_| !self.signalled) else { return };
-        let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running) else {
-            return;
-        };
-        self.signalled = true;
-        if let Err(error) = self.machine().signal(&container.id, signal).await {
-            tracing::warn!(task = %task.id, signal, error, "cannot send the signal to the task's container");
-        }
     }
 
     async fn look_again(&mut self, task: &Task) -> NextStep {
@@ -455,7 +454,7 @@ impl TaskDriver {
         }
         self.status = status;
         let id = self.desired.borrow().id.clone();
-        self.worker.reports().set(&id, self.status.clone());
+        self.worker.reports().set(&id, self.reportable_status());
         if self.status.state >= TaskState::Ready {
             self.worker.note_change();
         }

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use hoist_proto::{
     label,
-    spec::{Task, TaskState},
+    spec::{StopCause, Task, TaskState},
 };
 
 use super::{
@@ -57,6 +57,7 @@ impl TaskDriver {
                 () = tokio::time::sleep(pause) => {}
             }
         }
+        cancel.run_until_cancelled(self.finish_job()).await;
         self.worker.clearing().remove(&task.name);
         if !cancel.is_cancelled() {
             self.worker.reports().forget(&task.id);
@@ -82,6 +83,7 @@ impl TaskDriver {
             return self.retry_later("cannot be stopped", error);
         }
 
+        self.blame_full_disk(task);
         self.fail(TaskState::Rejected, message, error);
         NextStep::Again
     }
@@ -105,8 +107,11 @@ impl TaskDriver {
             self.set(status);
             return NextStep::Again;
         }
+        self.thaw_to_stop(task).await;
         self.drain(task).await;
         self.save_checkpoint(task).await;
+        // Without a cause, the task was taken from its node, and its job waits again.
+        self.announce_stop(task, task.job_orders.stop_cause.or(Some(StopCause::Requeue))).await;
         if let Some(container) = &self.container
             && let Err(error) = self.machine().stop(&container.id, task).await
         {
@@ -132,6 +137,7 @@ impl TaskDriver {
             return NextStep::Pause(PREDECESSOR_POLL_INTERVAL);
         }
 
+        self.announce_stop(task, task.job_orders.stop_cause).await;
         self.container = self.find_container(task).await;
         self.drain(task).await;
         if let Some(container) = &self.container {

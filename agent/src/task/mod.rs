@@ -8,6 +8,8 @@ mod containers;
 mod data;
 mod driver;
 mod ending;
+mod freeze;
+mod job;
 mod predecessors;
 mod reboot;
 mod starting;
@@ -17,4 +19,5 @@ mod times;
 
 pub use containers::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
 pub(crate) use driver::TaskDriver;
+pub(crate) use job::run_epilog;
 pub(crate) use starting::StartingContainers;

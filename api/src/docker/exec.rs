@@ -46,6 +46,7 @@ pub fn spec(body: ExecBody) -> Result<ExecSpec, ApiError> {
     }
     DetachKeys::parse(&body.detach_keys)?;
     Ok(ExecSpec {
+        waits_for_output: false,
         is_contained: false,
         command,
         env: body.env,

@@ -23,6 +23,7 @@ use crate::{
     error::ApiError,
     params::QueryParams,
     proxy::to_node,
+    user_database,
 };
 
 /// `GET /hoist/v1/devices`: lists this node's devices; with `nodes=all` on a manager, those of the whole cluster.
@@ -42,17 +43,21 @@ pub async fn list(
     // A worker does not know who is an admin of the queue.
     let caller = peer.caller();
     if peer.is_unprivileged() && !state.member.control().is_some_and(|control| control.can_see_all_users(&caller)) {
-        listed.devices.iter_mut().for_each(|device| hide_others(device, &caller.user));
+        let is_public = state.member.control().is_some_and(|control| control.queue_spec().public_queue);
+        listed.devices.iter_mut().for_each(|device| hide_others(device, &caller.user, is_public));
     }
     Ok(Json(listed))
 }
 
-/// Removes what would reveal the work of other users.
-fn hide_others(device: &mut DeviceListEntry, user: &str) {
+/// Removes what would reveal the work of other users. A public queue shows whose job it is.
+fn hide_others(device: &mut DeviceListEntry, user: &str, is_public: bool) {
     device.processes.retain(|process| process.user == user);
     for holder in device.holders.iter_mut().filter(|holder| holder.user.as_deref() != Some(user)) {
-        (holder.id, holder.job, holder.user) = (String::new(), None, None);
+        holder.id.clear();
         holder.name = "another user".into();
+        if !is_public {
+            (holder.job, holder.user) = (None, None);
+        }
     }
 }
 
@@ -92,11 +97,9 @@ async fn show(
             parts: hold.parts.filter(|parts| *parts > 0),
         });
     }
-    let processes = figures
-        .iter()
-        .flat_map(|figures| &figures.processes)
-        .map(|process| identify_process(process, &holders))
-        .collect();
+    let processes = figures.iter().flat_map(|figures| &figures.processes);
+    let lookups: Vec<_> = processes.map(|process| identify_process(process, &holders)).collect();
+    let processes = futures_util::future::join_all(lookups).await;
     let facts = device.facts.clone();
     DeviceListEntry {
         kind: kind.name.clone(),
@@ -118,6 +121,7 @@ async fn show(
         shares: device.shares,
         set_aside: device.set_aside.clone(),
         faulty: device.faulty,
+        blocked: false,
         node: node.to_owned(),
         figures,
         processes,
@@ -128,19 +132,19 @@ async fn show(
 }
 
 /// Finds the user and container of a process, if the kernel exposes them.
-fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]) -> DeviceProcessEntry {
+async fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]) -> DeviceProcessEntry {
     let read = |file: &str| fs_err::read_to_string(format!("/proc/{}/{file}", process.pid)).unwrap_or_default();
     let groups = read("cgroup");
     let holder = holders.iter().find(|holder| groups.contains(&holder.id));
     let owner = std::fs::metadata(format!("/proc/{}", process.pid)).map(|metadata| metadata.uid());
-    let name = owner.map(|uid| {
-        let user = nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(uid)).ok().flatten();
-        user.map_or_else(|| uid.to_string(), |user| user.name)
-    });
+    let user = match (holder.and_then(|holder| holder.user.clone()), owner) {
+        (None, Ok(uid)) => user_database::account(uid).await.map_or_else(|| uid.to_string(), |account| account.name),
+        (user, _) => user.unwrap_or_default(),
+    };
     DeviceProcessEntry {
         pid: process.pid,
         command: read("comm").trim_end().to_owned(),
-        user: holder.and_then(|holder| holder.user.clone()).or(name.ok()).unwrap_or_default(),
+        user,
         container: holder.map(|holder| holder.name.clone()).unwrap_or_default(),
         memory: process.memory,
     }

@@ -36,7 +36,8 @@ pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Respo
     let asked: ExecSessionRequest = body::parse(&bytes)?;
     let meter = state.input_meters.of(&asked.container);
     meter.add_input();
-    let id = state.engine.exec_create(&asked.container, spec(asked.exec)?).await?.to_string();
+    let exec = hoist_engine::ExecSpec { waits_for_output: asked.wait_for_output, ..spec(asked.exec)? };
+    let id = state.engine.exec_create(&asked.container, exec).await?.to_string();
     let size = console_size(asked.console_size);
     let stop = state.stop.clone();
     let (detach, hang_up) = (asked.detach, asked.hang_up);

@@ -8,8 +8,8 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use hoist_proto::spec::{
-    CronSpec, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueNodeChange, QueueSpec,
-    RecurringJob, SubmittedJob, Task, TaskImage, UsageRow,
+    CronSpec, DeviceBudget, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueNodeChange,
+    QueueSpec, RecurringJob, SubmittedJob, Task, TaskImage, UsageRow,
 };
 
 use crate::{
@@ -20,14 +20,16 @@ use crate::{
 /// The length of an image's id as lists show it.
 const SHORT_ID_DIGITS: usize = 12;
 
-/// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs.
+/// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs, with `others=true` also those that `public_queue` shows.
 pub async fn list(
     With(state): With<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
 ) -> Result<Json<Vec<Job>>, ApiError> {
     let caller = peer.caller();
-    let mut jobs = state.control()?.jobs(&caller);
+    let control = state.control()?;
+
+    let mut jobs = if params.flag("others") { control.jobs_with_others(&caller) } else { control.jobs(&caller) };
     if params.flag("me") {
         jobs.retain(|job| job.user == caller.user);
     }
@@ -189,12 +191,17 @@ pub async fn update(
     Ok(Json(state.control()?.update_jobs(peer.caller(), &name, change).await?))
 }
 
-/// `POST /hoist/v1/jobs/{name}/hold`.
+/// `POST /hoist/v1/jobs/{name}/hold`; with `owner=true`, the job's owner can release an admin's hold.
 pub async fn hold(
     With(state): With<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
+    params: QueryParams,
 ) -> Result<Json<Vec<String>>, ApiError> {
+    if params.flag("owner") {
+        return Ok(Json(state.control()?.hold_jobs_for_owner(peer.caller(), &name).await?));
+    }
+
     Ok(Json(state.control()?.hold_jobs(peer.caller(), &name, true).await?))
 }
 
@@ -227,12 +234,7 @@ pub async fn remove(
 
 /// `GET /hoist/v1/queue`: the queue's rules, without the entries for users whom the caller may not see.
 pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<QueueSpec>, ApiError> {
-    let (control, caller) = (state.control()?, peer.caller());
-    let mut rules = control.queue_spec();
-    if !control.can_see_all_users(&caller) {
-        rules.users.retain(|user, _| *user == caller.user || user == QueueSpec::EVERYONE);
-    }
-    Ok(Json(rules))
+    Ok(Json(state.control()?.rules_for(&peer.caller())))
 }
 
 /// `GET /hoist/v1/queue/nodes`: the nodes, with the information that users need to submit jobs.
@@ -269,6 +271,11 @@ pub async fn set_rules(
 ) -> Result<StatusCode, ApiError> {
     state.control()?.set_queue_spec(peer.caller(), spec).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// `GET /hoist/v1/usage/budgets`: the device hours of accounts in the current period.
+pub async fn budgets(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<Vec<DeviceBudget>>, ApiError> {
+    Ok(Json(state.control()?.budgets(&peer.caller())))
 }
 
 /// `GET /hoist/v1/usage`.

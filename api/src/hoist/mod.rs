@@ -12,7 +12,7 @@
 //! - [`logs`]: finds lines in the logs of containers. [`access_log`]: the requests that the proxies have answered.
 //! - [`network`]: problems on this machine that keep containers from the network.
 //! - [`node_call`]: asks any node. `data_calls`: the requests about its data.
-//! - [`node_reports`]: the condition and the load of a node.
+//! - [`node_reports`]: the condition and the load of a node. [`node_users`]: its user database.
 //! - [`notifications`]: the channels to which problems are sent.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
 //! - [`sessions`]: interactive sessions. [`node_sessions`]: their activity and files on a node, for which [`input_meter`]
@@ -37,14 +37,18 @@ pub mod distribution;
 pub mod exec;
 pub mod image_copies;
 pub mod input_meter;
+pub mod job_attendance;
+pub mod job_control;
 pub mod job_images;
 pub mod jobs;
 pub mod logs;
 pub mod network;
 pub mod node_call;
+pub mod node_health;
 pub mod node_reports;
 pub mod node_sessions;
 pub mod node_usage;
+pub mod node_users;
 pub mod nodes;
 pub mod notifications;
 pub mod ports;

@@ -63,7 +63,7 @@ pub async fn send_files(With(state): With<ApiState>, Path(id): Path<String>) -> 
     Ok(body_of(move |stream| {
         let root = fs_err::File::open(dir).map_err(failure)?;
         let left_out = mount_points.into_iter().map(String::into_bytes).collect();
-        let options = ArchiveOptions { whiteouts: true, left_out, ..ArchiveOptions::default() };
+        let options = ArchiveOptions { whiteouts: true, keeps_holes: true, left_out, ..ArchiveOptions::default() };
         archive(root.file().as_fd(), std::path::Path::new(""), &options, stream).map(drop).map_err(failure)
     }))
 }

@@ -5,7 +5,8 @@ use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
-use hoist_proto::spec::{JobRequest, Session};
+use hoist_proto::spec::{JobRequest, Session, SessionChange, SessionHostKey};
+use sha2::{Digest, Sha256};
 
 use super::jobs::with_image;
 use crate::{
@@ -62,6 +63,26 @@ pub async fn stop(
     Path(name): Path<String>,
 ) -> Result<Json<Session>, ApiError> {
     Ok(Json(state.control()?.stop_session(&peer.caller(), &name).await?))
+}
+
+/// `POST /hoist/v1/sessions/{name}/update`.
+pub async fn update(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    Path(name): Path<String>,
+    NullPreservingBody(change): NullPreservingBody<SessionChange>,
+) -> Result<Json<Session>, ApiError> {
+    Ok(Json(state.control()?.update_session(&peer.caller(), &name, &change).await?))
+}
+
+/// `POST /hoist/v1/sessions/{name}/host-key`.
+pub async fn host_key(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    Path(name): Path<String>,
+) -> Result<Json<SessionHostKey>, ApiError> {
+    let secret = state.control()?.session_host_secret(&peer.caller(), &name).await?;
+    Ok(Json(SessionHostKey { seed: Sha256::digest(secret).into() }))
 }
 
 /// `DELETE /hoist/v1/sessions/{name}`.

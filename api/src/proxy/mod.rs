@@ -6,6 +6,7 @@
 //! - [`forwarding`]: forwards a request to another node and returns its answer. [`fetch`]: fetches information that only
 //!   other nodes have.
 
+mod callers;
 pub mod fetch;
 pub mod forwarding;
 pub mod leader;

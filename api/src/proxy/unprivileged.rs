@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{ContainerLocator, RouteTarget, forwarding, workers};
+use super::{ContainerLocator, RouteTarget, callers, forwarding, workers};
 use crate::{
     ApiState,
     client_identity::{self, ClientIdentity},
@@ -21,14 +21,20 @@ use crate::{
 /// Allowed requests other than those about jobs: clients send them first.
 const HANDSHAKE_PATHS: [&str; 2] = ["/_ping", "/version"];
 
+const SIGNAL_PATH: &str = "/hoist/v1/containers/{id}/signal";
+
 /// The beginnings of the routes that commands inside a job may use.
-const JOB_PATHS: [&str; 4] = ["/hoist/v1/jobs", "/hoist/v1/queue", "/hoist/v1/usage", "/containers/{id}/kill"];
+const JOB_PATHS: [&str; 5] =
+    ["/hoist/v1/jobs", "/hoist/v1/queue", "/hoist/v1/usage", "/containers/{id}/kill", SIGNAL_PATH];
 
 /// Rejects what unprivileged users may not do, and lets all other requests continue.
-pub async fn admit(With(state): With<ApiState>, request: Request, next: Next) -> Response {
+pub async fn admit(With(state): With<ApiState>, mut request: Request, next: Next) -> Response {
     let peer = ClientIdentity::of_request(request.extensions(), request.headers());
     if !peer.is_unprivileged() {
-        return next.run(request).await;
+        return match callers::identify(&state, &peer, &mut request).await {
+            Ok(_) => next.run(request).await,
+            Err(error) => error.into_response(),
+        };
     }
     match check(&state, &peer, request).await {
         Ok(request) => next.run(request).await,
@@ -54,6 +60,7 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
     let all_nodes = request.uri().query().is_some_and(|query| query.contains("nodes=all"));
     let Some(control) = state.member.control() else {
         if route.place == RouteTarget::Here && !all_nodes {
+            callers::identify(state, peer, &mut request).await?;
             return Ok(request);
         }
         if peer.speaks_for_others() || !state.member.is_active() {
@@ -77,8 +84,10 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
             return refuse("this is not available inside a job");
         }
         caller = of_job;
-        client_identity::mark_from_job(&mut request, caller.clone());
-    } else if !control.queue_spec().unprivileged {
+        client_identity::mark_identified(&mut request, caller.clone());
+    } else if control.queue_spec().unprivileged {
+        caller = callers::identify(state, peer, &mut request).await?;
+    } else {
         return refuse(
             "only root and the group of the daemon's socket may use this queue. An admin can let everyone submit jobs, \
              which then run as their own user: set unprivileged: true in hoist queue rules",
@@ -90,8 +99,14 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
         request = whole;
         let enters = named == ContainerLocator::InBody
             || ["attach", "connect", "kill", "resize"].iter().any(|verb| path.ends_with(verb));
-        if !container.is_some_and(|container| control.may_use(&caller, &container, enters)) {
+        let Some(container) = container.filter(|container| control.may_use(&caller, container, enters)) else {
             return Err(ApiError::not_found("none of your jobs has such a container"));
+        };
+        if path == SIGNAL_PATH && !control.may_signal(&caller, &container) {
+            return refuse("only its owner and admins can send signals to a job");
+        }
+        if enters && !["kill", "resize"].iter().any(|verb| path.ends_with(verb)) {
+            control.check_entry(&container).await?;
         }
         client_identity::mark_authorized(&mut request);
     }

@@ -205,7 +205,10 @@ pub fn node(node: &Node, leader: Option<u64>) -> node_dto::Node {
         status: node_dto::NodeStatus {
             state: state(node.status.state).into(),
             addr: node.status.address.clone(),
-            message: node.status.message.clone(),
+            message: match node.status.fault.as_ref().filter(|_| node.status.message.is_empty()) {
+                Some(fault) => format!("set aside for new jobs: {}", fault.reason),
+                None => node.status.message.clone(),
+            },
         },
         manager_status: node.raft.as_ref().map(|raft| node_dto::ManagerStatus {
             leader: leader == Some(raft.id),

@@ -65,6 +65,16 @@ pub(super) fn find(
             NodeState::Unknown | NodeState::Disconnected => unknown.extend([down, DATA_PATH_KEY.to_owned()]),
             NodeState::Ready => {}
         }
+        if let Some(fault) = &node.status.fault {
+            add(
+                format!("fault/{}", node.id),
+                Topic::Node,
+                subject.clone(),
+                "is set aside",
+                fault.reason.clone(),
+                at_once,
+            );
+        }
         for device in node.description.devices.iter().flat_map(|kind| &kind.devices).filter(|device| device.faulty) {
             let (key, subject) =
                 (format!("device/{}/{}", node.id, device.short()), format!("device {} of {subject}", device.short()));

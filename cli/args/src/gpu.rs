@@ -17,6 +17,27 @@ pub enum GpuCommand {
     Drain(GpuDrainArgs),
     /// Make drained or faulty GPUs available again
     Return(GpuReturnArgs),
+    /// Test the GPUs, their driver and the network between the nodes with short jobs
+    Check(GpuCheckArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Exits with 1 if a check has failed, and with 2 if something could not be checked.
+
+Example:
+  hoist gpu check --node lab1 --node lab2")]
+pub struct GpuCheckArgs {
+    /// Check only this node; can be repeated
+    #[arg(long = "node", value_name = "NODE")]
+    pub nodes: Vec<String>,
+    /// Check only the nodes of this partition, and run the jobs in it
+    #[arg(long, value_name = "NAME")]
+    pub partition: Option<String>,
+    /// Time that a job may wait in the queue; a driver or a peer has as long to answer, up to 1m
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = hoist_proto::unit::parse_duration)]
+    pub timeout: std::time::Duration,
+    #[command(flatten)]
+    pub format: ListFormat,
 }
 
 #[derive(Debug, Args)]

@@ -48,18 +48,27 @@ pub enum JobCommand {
     },
     /// Cancel jobs
     #[command(after_help = "Examples:\n  hoist job cancel 12 13_4 train\n  hoist job cancel --me --state pending")]
-    Cancel(JobNamesArgs),
+    Cancel(JobActionArgs),
     /// Change jobs: their priority, time limit or earliest start
     Update(JobUpdateArgs),
     /// Hold pending jobs so that they do not start until released
     #[command(after_help = "Example:\n  hoist job hold 12")]
-    Hold(JobNamesArgs),
+    Hold(JobActionArgs),
     /// Release held jobs
     #[command(after_help = "Example:\n  hoist job release 12")]
-    Release(JobNamesArgs),
+    Release(JobActionArgs),
     /// Return running or finished jobs to the queue
     #[command(after_help = "Example:\n  hoist job requeue 12")]
-    Requeue(JobNamesArgs),
+    Requeue(JobRequeueArgs),
+    /// Freeze running jobs, which keep their GPUs and memory (admins only)
+    #[command(after_help = "Example:\n  hoist job suspend 12")]
+    Suspend(JobActionArgs),
+    /// Let suspended jobs continue (admins only)
+    #[command(after_help = "Example:\n  hoist job resume 12")]
+    Resume(JobActionArgs),
+    /// Send a signal to running jobs
+    #[command(after_help = "Example:\n  hoist job kill --signal USR1 --batch 12")]
+    Kill(JobKillArgs),
     /// Wait until jobs finish, then print their exit codes
     #[command(after_help = "Example:\n  hoist job wait 12 && hoist job logs 12")]
     Wait(JobNamesArgs),
@@ -167,12 +176,27 @@ pub struct JobFlags {
     /// Time between the stop signal and killing the job
     #[arg(long, value_name = "DURATION")]
     pub grace: Option<String>,
+    /// Set RANK, WORLD_SIZE and the like even in a session, or in a script that sbatch submits
+    #[arg(long)]
+    pub rank_variables: bool,
+    /// Run beyond your quotas on idle resources, and give way when another job needs them
+    #[arg(long)]
+    pub preemptible: bool,
+    /// Take all memory of each node, unless --memory is set
+    #[arg(long)]
+    pub all_memory: bool,
     /// Checkpoint the job when it is preempted or requeued, and resume from there; needs CRIU
     #[arg(long)]
     pub checkpoint: bool,
     /// With --checkpoint: directory for checkpoints, shared by all nodes [default: each node's own]
     #[arg(long, value_name = "DIR", requires = "checkpoint")]
     pub checkpoint_dir: Option<String>,
+    /// Limit for each task's temporary files, such as 200g [default: the partition's]
+    #[arg(long, value_name = "SIZE")]
+    pub scratch: Option<String>,
+    /// Raise a lower limit for temporary files to this size, as Slurm's --tmp does
+    #[arg(long, value_name = "SIZE")]
+    pub min_scratch: Option<String>,
     /// How often to retry the job if it fails [default: 0]
     #[arg(long, value_name = "N")]
     pub retries: Option<u32>,
@@ -235,7 +259,7 @@ pub struct JobFilterArgs {
     /// Only the jobs of this user
     #[arg(long, value_name = "USER", conflicts_with = "me")]
     pub user: Option<String>,
-    /// Only jobs in this state: pending, running, completed, failed, cancelled or timed_out
+    /// Only jobs in this state: pending, running, suspended, completed, failed, cancelled or timed_out
     #[arg(long, value_name = "STATE")]
     pub state: Option<String>,
 }
@@ -372,6 +396,39 @@ pub struct CronNamesArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct JobActionArgs {
+    #[command(flatten)]
+    pub names: JobNamesArgs,
+    /// Print each changed job as a line of JSON
+    #[arg(long, value_name = "FORMAT", value_parser = ["json"])]
+    pub format: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct JobRequeueArgs {
+    /// Hold the jobs until they are released
+    #[arg(long)]
+    pub hold: bool,
+    #[command(flatten)]
+    pub action: JobActionArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct JobKillArgs {
+    /// Signal to send
+    #[arg(long, short = 's', value_name = "SIGNAL", default_value = "KILL")]
+    pub signal: String,
+    /// Send it only to the job's script
+    #[arg(long, conflicts_with = "full")]
+    pub batch: bool,
+    /// Send it to the script and its programs at once, even if none of them handles it
+    #[arg(long)]
+    pub full: bool,
+    #[command(flatten)]
+    pub action: JobActionArgs,
+}
+
+#[derive(Debug, Args)]
 pub struct JobNamesArgs {
     /// Job number (for an array, all its jobs), NUMBER_INDEX or name
     #[arg(value_name = "JOB", required_unless_present_any = ["me", "user", "state"])]
@@ -388,8 +445,11 @@ pub struct JobUpdateArgs {
     /// Priority; jobs with a higher priority start first
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub priority: Option<i32>,
-    /// Time limit; only admins can extend the limit of a running job
-    #[arg(long, value_name = "DURATION")]
+    /// Maximum number of an array's jobs that run at once; 0 means no limit
+    #[arg(long, value_name = "N")]
+    pub array_limit: Option<u32>,
+    /// Time limit, or a change such as +2h; only admins can extend a running job or exceed the partition's limit
+    #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub time: Option<String>,
     /// Partition to run in
     #[arg(long, value_name = "NAME")]
@@ -439,6 +499,7 @@ pub enum QueueCommand {
 #[command(after_help = "Examples:
   hoist usage --since 2026-11-01
   hoist usage --by project,user --format csv
+  hoist usage --budgets
   hoist usage --waste")]
 pub struct UsageArgs {
     /// Group by user, project, day or gpu (the model), or by several, separated by commas
@@ -447,6 +508,9 @@ pub struct UsageArgs {
     /// Rank by the hours in which GPUs were held but idle
     #[arg(long)]
     pub waste: bool,
+    /// Show what is left of the budgets of device hours in the current period
+    #[arg(long, conflicts_with_all = ["by", "waste", "since", "until"])]
+    pub budgets: bool,
     /// First day to include: YYYY-MM-DD
     #[arg(long, value_name = "DAY")]
     pub since: Option<String>,

@@ -156,7 +156,7 @@ top_level! {
     /// Show the job queue, and manage its rules
     #[command(display_order = 7)]
     Queue(job::QueueArgs),
-    /// Show and drain the GPUs of all nodes
+    /// Show, check and drain the GPUs of all nodes
     #[command(
         display_order = 7,
         subcommand_required = true,

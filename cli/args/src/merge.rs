@@ -57,6 +57,8 @@ each_over! {
     SubmitFlags { job, process, network, storage, resources, security, lifecycle, windows, words }
     JobFlags {
         tasks, layout, constraints, partition, project, priority, time, signal, grace, checkpoint, checkpoint_dir,
+        rank_variables,
+        preemptible, all_memory, scratch, min_scratch,
         retries, after, begin, deadline, hold, array, cron, zone, no_overlap, catch_up, for_user, mail_type, mail_user, script, image, service,
         file,
     }

@@ -19,6 +19,8 @@ pub enum SessionCommand {
     /// Stop sessions; they return their GPUs and keep their files
     #[command(after_help = "Example:\n  hoist session stop dev")]
     Stop(SessionNamesArgs),
+    /// Change a session's GPUs, CPUs, memory, times or partition; it keeps its files
+    Update(SessionUpdateArgs),
     /// Remove sessions and their files; your home is not affected
     #[command(visible_alias = "remove")]
     Rm(SessionRmArgs),
@@ -36,7 +38,10 @@ pub enum SessionCommand {
     override_usage = "hoist session create SESSION [OPTIONS] [IMAGE] [COMMAND] [ARG...]",
     after_help = "Examples:
   hoist session create dev --gpus 1 --idle 1h pytorch/pytorch
-  hoist session create dev --gpus 1              with the partition's image"
+  hoist session create dev --gpus 1              with the partition's image
+
+A session runs as you, so sudo and apt-get install are not supported in it. Put system packages into an image of your own:
+  hoist apptainer build tools.sif tools.def && hoist session create dev ./tools.sif"
 )]
 pub struct SessionCreateArgs {
     /// Name of the session; its host name for ssh is SESSION.hoist
@@ -60,6 +65,39 @@ pub struct SessionLsArgs {
     /// Show names only
     #[arg(short, long)]
     pub quiet: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  hoist session update dev --gpus 2 --memory 64g --restart
+  hoist session update dev --idle 3h")]
+pub struct SessionUpdateArgs {
+    /// GPUs, as for create; 0 means none
+    #[arg(long, value_name = "GPUS")]
+    pub gpus: Option<String>,
+    /// Number of CPUs; 0 means the partition's default
+    #[arg(long, value_name = "N")]
+    pub cpus: Option<String>,
+    /// Memory, such as 64g; 0 means the partition's default
+    #[arg(short, long, value_name = "SIZE")]
+    pub memory: Option<String>,
+    /// Time limit of each start
+    #[arg(long, value_name = "DURATION")]
+    pub time: Option<String>,
+    /// Stop after this long without input, CPU or GPU activity; 0 means never
+    #[arg(long, value_name = "DURATION")]
+    pub idle: Option<String>,
+    /// Partition to run in
+    #[arg(long, value_name = "NAME")]
+    pub partition: Option<String>,
+    /// If the change needs it, stop a running session and queue it again; its processes end
+    #[arg(long)]
+    pub restart: bool,
+    #[command(flatten)]
+    pub format: ListFormat,
+    /// Name; admins can use USER/NAME
+    #[arg(value_name = "SESSION")]
+    pub session: String,
 }
 
 #[derive(Debug, Args)]

@@ -32,6 +32,8 @@ pub(crate) struct ProcessOptions {
     /// The rows and columns of its terminal, if it gets one.
     pub(crate) terminal: Option<(u16, u16)>,
     pub(crate) env: Vec<String>,
+    /// It gets `SIGHUP` when its channel is closed, as every process with a terminal does.
+    pub(crate) ends_with_channel: bool,
 }
 
 pub(crate) enum ProcessOutput {
@@ -58,6 +60,7 @@ impl SessionContainer {
         options: ProcessOptions,
     ) -> Result<(ProcessReader, ProcessWriter), Failure> {
         let tty = options.terminal.is_some();
+        let hang_up = tty || options.ends_with_channel;
         let exec = ExecBody {
             attach_stdin: true,
             attach_stdout: true,
@@ -68,7 +71,8 @@ impl SessionContainer {
             ..ExecBody::default()
         };
         let (container, console_size) = (self.id.clone(), options.terminal);
-        let request = ExecSessionRequest { container, exec, detach: false, hang_up: tty, console_size };
+        let request =
+            ExecSessionRequest { container, exec, detach: false, hang_up, wait_for_output: !tty, console_size };
         let (stream, _) = self.client.post("/hoist/v1/exec").json(&request)?.upgrade(UPGRADE_PROTOCOL).await?;
         let (reader, writer) = tokio::io::split(stream);
         Ok((
@@ -90,10 +94,7 @@ impl SessionContainer {
                 ProcessOutput::Stdout(bytes) => stdout.extend(bytes),
                 ProcessOutput::Stderr(bytes) => stderr.extend(bytes),
                 ProcessOutput::Exit(0) => return Ok(String::from_utf8_lossy(&stdout).into_owned()),
-                ProcessOutput::Exit(_) => {
-                    let text = String::from_utf8_lossy(&stderr);
-                    return Err(Failure::new(text.trim().trim_start_matches("hoist-session: error: ")));
-                }
+                ProcessOutput::Exit(_) => return Err(helper_failure(&stderr)),
             }
         }
     }
@@ -112,6 +113,17 @@ impl SessionContainer {
     #[hoist_toolbox::boxed]
     pub async fn wait(&self) {
         let _ = self.client.post(format!("/containers/{}/wait", self.id)).bytes().await;
+    }
+}
+
+/// Returns the error that the session's helper program has printed.
+pub(crate) fn helper_failure(stderr: &[u8]) -> Failure {
+    let text = String::from_utf8_lossy(stderr);
+    match text.trim().trim_start_matches("hoist-session: error: ") {
+        usage if usage.starts_with("expected wait, ") => {
+            Failure::new("an older version of Hoist has started the session: upgrade its node, and stop it once")
+        }
+        message => Failure::new(message),
     }
 }
 

@@ -2,18 +2,35 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use hoist_cli_base::failure::Failure;
+use hoist_cli_base::{failure::Failure, printer::Printer};
+use hoist_proto::spec::SessionHostKey;
 use russh::{
-    Channel, ChannelId, ChannelOpenFailure, MethodKind, Pty,
-    keys::{PrivateKey, ssh_key::private::Ed25519Keypair},
-    server::{Auth, ChannelOpenHandle, Config, Handler, Msg, Session, run_stream},
+    Channel, ChannelId, ChannelOpenFailure, Pty,
+    keys::Certificate,
+    server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey, run_stream},
 };
 
 use crate::{
-    channels,
+    algorithms, channels,
     container::{ProcessOptions, SessionContainer},
+    listeners::{ListenAddress, Listener},
     stdio::{self, StandardStreams},
 };
+
+/// The variables that describe the connection, with their values for a client on this machine. Bash only reads
+/// `~/.bashrc` for a command if it has the first.
+const CONNECTION_VARIABLES: [(&str, &str); 2] =
+    [("SSH_CLIENT", "127.0.0.1 0 22"), ("SSH_CONNECTION", "127.0.0.1 0 127.0.0.1 22")];
+
+/// The session that a client logs in to.
+pub struct SshLogin {
+    pub container: SessionContainer,
+    pub host_key: SessionHostKey,
+    /// Clients send their locale unasked, and few images have it.
+    pub accepts_locale: bool,
+    /// For the reasons of refusals, which SSH cannot carry.
+    pub printer: Printer,
+}
 
 /// An SSH server on the standard streams.
 pub struct SshServer(StandardStreams);
@@ -33,13 +50,10 @@ impl SshServer {
     /// # Errors
     /// Fails if the client does not speak SSH, or has no algorithm in common with the server.
     #[hoist_toolbox::boxed]
-    pub async fn serve(self, container: SessionContainer) -> Result<(), Failure> {
-        // The login that runs this command has authenticated both sides, so any key will do.
-        let key = PrivateKey::from(Ed25519Keypair::from_seed(&hoist_toolbox::random()));
-        let mut config = Config::default();
-        (config.keys, config.methods, config.inactivity_timeout) =
-            (vec![key], [MethodKind::None].as_slice().into(), None);
-        let connection = Connection { container, waiting: HashMap::new() };
+    pub async fn serve(self, login: SshLogin) -> Result<(), Failure> {
+        let config = algorithms::server_config(&login.host_key);
+        let connection = Connection { login, waiting: HashMap::new(), listeners: HashMap::new() };
+
         match async { run_stream(Arc::new(config), self.0, connection).await?.await }.await {
             // Clients often just close their end.
             Ok(()) | Err(russh::Error::IO(_) | russh::Error::Disconnect) => Ok(()),
@@ -49,17 +63,44 @@ impl SshServer {
 }
 
 struct Connection {
-    container: SessionContainer,
+    login: SshLogin,
     /// The channels that have no process yet.
     waiting: HashMap<ChannelId, (Channel<Msg>, ProcessOptions)>,
+    listeners: HashMap<ListenAddress, Listener>,
 }
 
 impl Connection {
     fn start(&mut self, id: ChannelId, arguments: &[&str], session: &mut Session) -> Result<(), russh::Error> {
-        let Some((channel, options)) = self.waiting.remove(&id) else { return session.channel_failure(id) };
+        let Some((channel, mut options)) = self.waiting.remove(&id) else { return session.channel_failure(id) };
+
+        for (name, local) in CONNECTION_VARIABLES {
+            options.env.push(format!("{name}={}", std::env::var(name).as_deref().unwrap_or(local)));
+        }
+        if let Some(agent) = self.listeners.get(&ListenAddress::Agent) {
+            options.env.push(format!("SSH_AUTH_SOCK={}", agent.bound));
+        }
+
         let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
-        tokio::spawn(channels::run_process(self.container.clone(), channel, arguments, options));
+        tokio::spawn(channels::run_process(self.login.container.clone(), channel, arguments, options));
         session.channel_success(id)
+    }
+
+    /// Returns the address on which the session now listens.
+    async fn listen(&mut self, wanted: ListenAddress, session: &mut Session) -> Option<ListenAddress> {
+        let printer = self.login.printer;
+        let opened = Listener::open(self.login.container.clone(), wanted.clone(), session.handle(), printer).await;
+        let listener =
+            opened.inspect_err(|failure| printer.warn(format!("cannot forward {wanted}: {failure}"))).ok()?;
+
+        let address = listener.address.clone();
+        self.listeners.insert(address.clone(), listener);
+        Some(address)
+    }
+
+    async fn stop_listening(&mut self, address: ListenAddress) -> bool {
+        let Some(listener) = self.listeners.remove(&address) else { return false };
+        listener.close().await;
+        true
     }
 }
 
@@ -68,6 +109,45 @@ impl Handler for Connection {
 
     async fn auth_none(&mut self, _user: &str) -> Result<Auth, Self::Error> {
         Ok(Auth::Accept)
+    }
+
+    async fn auth_publickey(&mut self, _user: &str, _: VerifiedPublicKey<'_>) -> Result<Auth, Self::Error> {
+        Ok(Auth::Accept)
+    }
+
+    async fn auth_openssh_certificate(&mut self, _user: &str, _: &Certificate) -> Result<Auth, Self::Error> {
+        Ok(Auth::Accept)
+    }
+
+    async fn auth_password(&mut self, _user: &str, _password: &str) -> Result<Auth, Self::Error> {
+        Ok(Auth::Accept)
+    }
+
+    async fn agent_request(&mut self, _: ChannelId, session: &mut Session) -> Result<bool, Self::Error> {
+        let is_forwarded = self.listeners.contains_key(&ListenAddress::Agent);
+        Ok(is_forwarded || self.listen(ListenAddress::Agent, session).await.is_some())
+    }
+
+    async fn tcpip_forward(&mut self, host: &str, port: &mut u32, session: &mut Session) -> Result<bool, Self::Error> {
+        let wanted = ListenAddress::Port { host: host.to_owned(), port: *port };
+        let Some(ListenAddress::Port { port: bound, .. }) = self.listen(wanted, session).await else {
+            return Ok(false);
+        };
+
+        *port = bound;
+        Ok(true)
+    }
+
+    async fn cancel_tcpip_forward(&mut self, host: &str, port: u32, _: &mut Session) -> Result<bool, Self::Error> {
+        Ok(self.stop_listening(ListenAddress::Port { host: host.to_owned(), port }).await)
+    }
+
+    async fn streamlocal_forward(&mut self, path: &str, session: &mut Session) -> Result<bool, Self::Error> {
+        Ok(self.listen(ListenAddress::Socket(path.to_owned()), session).await.is_some())
+    }
+
+    async fn cancel_streamlocal_forward(&mut self, path: &str, _: &mut Session) -> Result<bool, Self::Error> {
+        Ok(self.stop_listening(ListenAddress::Socket(path.to_owned())).await)
     }
 
     async fn channel_open_session(
@@ -110,9 +190,8 @@ impl Handler for Connection {
         value: &str,
         session: &mut Session,
     ) -> Result<(), Self::Error> {
-        // Clients send their locale unasked, and few images have it.
         let is_locale = name == "LANG" || name.starts_with("LC_");
-        let Some((_, options)) = self.waiting.get_mut(&id).filter(|_| !is_locale) else {
+        let Some((_, options)) = self.waiting.get_mut(&id).filter(|_| self.login.accepts_locale || !is_locale) else {
             return session.channel_failure(id);
         };
         options.env.push(format!("{name}={value}"));
@@ -156,7 +235,7 @@ impl Handler for Connection {
         reply: ChannelOpenHandle,
         _: &mut Session,
     ) -> Result<(), Self::Error> {
-        let container = self.container.clone();
+        let container = self.login.container.clone();
         match u16::try_from(port) {
             Ok(port) if ["localhost", "127.0.0.1", "::1"].contains(&host) => {
                 tokio::spawn(channels::forward_local(container, channel, reply, port));
@@ -181,7 +260,12 @@ impl Handler for Connection {
         reply: ChannelOpenHandle,
         _: &mut Session,
     ) -> Result<(), Self::Error> {
-        tokio::spawn(channels::forward_from_inside(self.container.clone(), channel, reply, vec![path.to_owned()]));
+        tokio::spawn(channels::forward_from_inside(
+            self.login.container.clone(),
+            channel,
+            reply,
+            vec![path.to_owned()],
+        ));
         Ok(())
     }
 }

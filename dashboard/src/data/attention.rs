@@ -159,6 +159,16 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
                 ..AttentionItem::default()
             });
         }
+        if let Some(fault) = &node.status.fault {
+            problems.push(AttentionItem {
+                tone: StatusTone::Bad,
+                name: node.display_name().to_owned(),
+                path: format!("/nodes/{}", node.id),
+                state: "node set aside".into(),
+                why: fault.reason.clone(),
+                ..AttentionItem::default()
+            });
+        }
         for device in node.description.devices.iter().flat_map(|kind| &kind.devices).filter(|device| device.faulty) {
             problems.push(AttentionItem {
                 tone: StatusTone::Bad,

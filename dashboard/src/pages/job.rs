@@ -51,6 +51,7 @@ fn settings(job: &Job, requests: &str, with_command: bool) -> Vec<(&'static str,
         .map(String::as_str)
         .collect();
     let cpu_time = |millis| format_duration(std::time::Duration::from_millis(millis));
+    let earlier: Vec<String> = job.status.earlier.iter().map(ToString::to_string).collect();
     let lines = [
         ("Image", Some(plain(&spec.container.image))),
         ("Command", Some(if with_command { plain_lines(&command.join(" ")) } else { "hidden".to_owned() })),
@@ -58,6 +59,15 @@ fn settings(job: &Job, requests: &str, with_command: bool) -> Vec<(&'static str,
         ("Time limit", Some(spec.time_limit.map_or_else(|| "none".to_owned(), format_duration))),
         ("Partition", spec.partition.as_deref().map(plain)),
         ("Project", spec.project.as_deref().map(plain)),
+        (
+            "Charged for",
+            job.status
+                .charge
+                .as_ref()
+                .map(|charge| format!("{:.1} GPUs, {} cores", charge.all_devices(), charge.nano_cpus as f64 / 1e9)),
+        ),
+        ("Remarks", Some(job.remarks().join(", "))),
+        ("Earlier attempts", Some(plain(&earlier.join("; ")))),
         ("CPU time", report.map(|report| cpu_time(report.user_millis + report.system_millis))),
         ("Peak memory", report.and_then(|report| report.peak_memory).map(bytes)),
     ];

@@ -103,6 +103,7 @@ pub(super) fn state_word(job: &Job) -> String {
     match job.status.state {
         JobState::Pending if job.status.held => "held".into(),
         JobState::Pending => "waiting".into(),
+        JobState::Running if job.is_suspended() => "suspended".into(),
         state => state.to_string(),
     }
 }
@@ -123,6 +124,7 @@ pub(super) fn row(job: &Job, now: Timestamp) -> TableRow {
     let tone = match status.state {
         JobState::Pending if status.held => StatusTone::Idle,
         JobState::Pending => StatusTone::Warn,
+        JobState::Running if job.is_suspended() => StatusTone::Warn,
         JobState::Running => StatusTone::Good,
         JobState::Failed | JobState::TimedOut => StatusTone::Bad,
         JobState::Completed | JobState::Cancelled => StatusTone::Idle,
@@ -158,6 +160,7 @@ pub(super) fn row(job: &Job, now: Timestamp) -> TableRow {
     let buttons = match status.state {
         JobState::Pending if status.held => vec![button("Release", "release"), button("Cancel", "cancel")],
         JobState::Pending => vec![button("Hold", "hold"), button("Cancel", "cancel")],
+        JobState::Running if job.is_suspended() => vec![button("Resume", "resume")],
         // Its own page asks first, because its work is lost.
         JobState::Running => Vec::new(),
         _ => vec![button("Run again", "requeue")],
@@ -287,6 +290,7 @@ pub async fn change(
         "cancel" => ("Cancelling", "Cancelled"),
         "hold" => ("Holding", "Held"),
         "release" => ("Releasing", "Released"),
+        "resume" => ("Resuming", "Resumed"),
         "requeue" => ("Requeueing", "Requeued"),
         _ => return Err(ApiError::not_found(format!("unknown action {verb:?}")).into()),
     };

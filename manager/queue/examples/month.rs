@@ -1,16 +1,17 @@
 //! Simulates a month in a lab under three sets of rules: first come, first served; the same with backfill; and Hoist's
-//! defaults. Then measures single passes over a full queue.
+//! defaults. Replays it with a quota for each user, with and without lending. Then measures
+//! single passes over a full queue.
 //!
-//! `cargo run --release -p hoist-queue --example month [-- --nodes N --jobs N --users N --seed N]`; with zero jobs,
-//! only the passes.
+//! `cargo run --release -p hoist-queue --example month [-- --nodes N --jobs N --users N --seed N --quota N]`;
+//! with zero jobs, only the passes.
 #![allow(clippy::print_stdout, clippy::unwrap_used)] // its output is what it is for
 
 use std::{collections::BTreeMap, env, time::Instant};
 
 use hoist_queue::{
     Account, AccountUsages, DecayingUsage, DeviceCandidates, DeviceDemand, JobShape, Millis, Node, NodeCapacity,
-    NodeDevices, NodeInventory, Partition, PassInput, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread,
-    WaitingJob, plan,
+    NodeDevices, NodeGpus, NodeInventory, Partition, PassInput, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob,
+    TaskSpread, WaitingJob, plan,
 };
 
 const HOUR_MILLIS: Millis = 3_600_000;
@@ -42,11 +43,13 @@ struct SimulationOptions {
     jobs: usize,
     users: u64,
     seed: u64,
+    /// The GPUs that each user can hold, in the replays with a quota.
+    quota: u32,
 }
 
 impl SimulationOptions {
     fn read() -> Self {
-        let mut setup = Self { nodes: 100, jobs: 15_500, users: 200, seed: 7 };
+        let mut setup = Self { nodes: 100, jobs: 15_500, users: 200, seed: 7, quota: 16 };
         let mut words = env::args().skip(1);
         while let Some(word) = words.next() {
             let value: u64 = words.next().and_then(|value| value.parse().ok()).expect("every option has a number");
@@ -55,7 +58,9 @@ impl SimulationOptions {
                 "--jobs" => setup.jobs = value as usize,
                 "--users" => setup.users = value,
                 "--seed" => setup.seed = value,
-                other => panic!("unknown option {other}; there are --nodes, --jobs, --users and --seed"),
+                "--quota" if value >= 16 => setup.quota = value as u32,
+                "--quota" => panic!("the largest jobs need a quota of 16"),
+                other => panic!("unknown option {other}; there are --nodes, --jobs, --users, --seed and --quota"),
             }
         }
         setup
@@ -112,7 +117,8 @@ fn lab(nodes: usize) -> NodeInventory {
             let (_, gpus, shares) = NODE_TYPES[machine];
             let amount = ResourceAmount { nano_cpus: 64_000_000_000, memory: 512 << 30 };
             let total = NodeCapacity { amount, parts: vec![shares; gpus as usize] };
-            Node { name: format!("node{place}"), free: total.clone(), total, ready: true, machine }
+            let gpus = NodeGpus { devices: (0..total.parts.len()).collect(), ..NodeGpus::default() }.into();
+            Node { name: format!("node{place}"), free: total.clone(), total, ready: true, machine, gpus }
         })
         .collect();
     NodeInventory::new(wants(), NODE_TYPES.iter().map(machine).collect(), nodes)
@@ -122,7 +128,15 @@ fn shapes() -> Vec<JobShape> {
     let shape = |(want, (tasks, gpus, ..)): (usize, &(u32, u32, &str, u64))| {
         let each =
             ResourceAmount { nano_cpus: u64::from(*gpus) * 6_000_000_000, memory: u64::from(*gpus) * (32 << 30) };
-        JobShape { tasks: *tasks, each, wants: vec![want], spread: TaskSpread::Packed, partition: 0, eligible: None }
+        JobShape {
+            tasks: *tasks,
+            each,
+            wants: vec![want],
+            spread: TaskSpread::Packed,
+            all_memory: false,
+            partition: 0,
+            eligible: None,
+        }
     };
     JOB_MIX.iter().enumerate().map(shape).collect()
 }
@@ -162,6 +176,7 @@ fn month(setup: &SimulationOptions, shapes: &[JobShape]) -> Vec<SimulatedJob> {
                     blocked: None,
                     array: None,
                     home: None,
+                    preemptible: false,
                 },
                 runs,
             }
@@ -187,7 +202,48 @@ fn gpus(shape: &JobShape) -> f64 {
     f64::from(tasks * gpus) * if which == "half" { 0.5 } else { 1.0 }
 }
 
-fn replay(name: &str, policy: &QueuePolicy, lab: &NodeInventory, shapes: &[JobShape], jobs: &[SimulatedJob]) {
+/// What users do about jobs that exceed their quota.
+#[derive(Clone, Copy, PartialEq)]
+enum Lending {
+    Off,
+    /// They submit them as preemptible, and save their work this often.
+    Checkpoints(Millis),
+}
+
+#[derive(Clone, Copy)]
+struct Scenario<'a> {
+    policy: QueuePolicy,
+    quotas: &'a Quotas,
+    lending: Lending,
+}
+
+/// How long a preempted job takes to stop.
+const GRACE_MILLIS: Millis = 30_000;
+
+/// Returns whether a new job exceeds its user's quota, together with their regular jobs in the queue.
+fn exceeds_quota(
+    job: &WaitingJob<u32>,
+    quotas: &Quotas,
+    shapes: &[JobShape],
+    waiting: &[WaitingJob<u32>],
+    running: &[RunningJob<u32>],
+) -> bool {
+    let waiting =
+        waiting.iter().filter(|other| !other.preemptible && other.account == job.account).map(|other| other.shape);
+    let running =
+        running.iter().filter(|other| !other.preemptible && other.account == job.account).map(|other| other.shape);
+    let wanted: f64 = waiting.chain(running).chain([job.shape]).map(|shape| gpus(&shapes[shape])).sum();
+
+    quotas.users[&job.account.user].devices.is_some_and(|most| wanted > f64::from(most))
+}
+
+fn replay(
+    name: &str,
+    Scenario { policy, quotas, lending }: Scenario<'_>,
+    lab: &NodeInventory,
+    shapes: &[JobShape],
+    jobs: &[SimulatedJob],
+) {
     let all_gpus: usize = lab.nodes().iter().map(|node| node.total.parts.len()).sum();
     let partitions = [(Partition { name: "main".into(), ..Partition::default() }, vec![true; lab.nodes().len()])];
     let (mut waiting, mut running): (Vec<WaitingJob<u32>>, Vec<RunningJob<u32>>) = (Vec::new(), Vec::new());
@@ -196,13 +252,18 @@ fn replay(name: &str, policy: &QueuePolicy, lab: &NodeInventory, shapes: &[JobSh
     let mut next = 0;
     let (mut waits, mut busy, mut slowest) = (vec![0; jobs.len()], 0.0, 0.0_f64);
     let mut passes = 0;
+    let mut remaining: Vec<Millis> = jobs.iter().map(|job| job.runs).collect();
+    let mut preemptions = 0;
+    let mut lost = 0.0;
     let began = Instant::now();
     while next < jobs.len() || !ends.is_empty() {
         let arrives = jobs.get(next).map_or(Millis::MAX, |job| job.waiting.submitted);
         let ends_at = ends.first_key_value().map_or(Millis::MAX, |((at, _), ())| *at);
         let now = arrives.min(ends_at);
         while let Some(job) = jobs.get(next).filter(|job| job.waiting.submitted <= now) {
-            waiting.push(job.waiting.clone());
+            let preemptible =
+                lending != Lending::Off && exceeds_quota(&job.waiting, quotas, shapes, &waiting, &running);
+            waiting.push(WaitingJob { preemptible, ..job.waiting.clone() });
             next += 1;
         }
         while let Some(((at, id), ())) =
@@ -214,6 +275,18 @@ fn replay(name: &str, policy: &QueuePolicy, lab: &NodeInventory, shapes: &[JobSh
             let hours = gpus(&shapes[job.shape]) * (at - job.started) as f64;
             used.entry(job.account).or_default().add(hours, at, HALF_LIFE);
             busy += hours.min(gpus(&shapes[job.shape]) * MONTH_MILLIS.saturating_sub(job.started) as f64);
+
+            let original = &jobs[id as usize];
+            match lending {
+                Lending::Checkpoints(interval) if job.leaving => {
+                    let saved = (at - job.started - GRACE_MILLIS) / interval * interval;
+                    remaining[id as usize] -= saved;
+                    lost += gpus(&shapes[job.shape]) * at.min(MONTH_MILLIS).saturating_sub(job.started + saved) as f64;
+                    waiting.push(WaitingJob { preemptible: true, ..original.waiting.clone() });
+                }
+                // Work that was lost counts as waiting.
+                _ => waits[id as usize] = at - original.waiting.submitted - original.runs,
+            }
         }
         let mut usages = AccountUsages::default();
         for (account, usage) in &used {
@@ -230,18 +303,24 @@ fn replay(name: &str, policy: &QueuePolicy, lab: &NodeInventory, shapes: &[JobSh
             waiting: &waiting,
             running: &running,
             usages: &usages,
-            quotas: &Quotas::default(),
+            quotas,
             bookings: &[],
-            policy,
+            policy: &policy,
         };
         let before = Instant::now();
         let plan = plan(&input);
         slowest = slowest.max(before.elapsed().as_secs_f64());
         passes += 1;
+        for (id, _) in plan.preempt {
+            let job = running.iter_mut().find(|job| job.id == id).unwrap();
+            job.leaving = true;
+            ends.remove(&(job.started + remaining[id as usize], id));
+            ends.insert((now + GRACE_MILLIS, id), ());
+            preemptions += 1;
+        }
         for start in plan.starts {
             let job = &jobs[start.id as usize];
-            waits[start.id as usize] = now - job.waiting.submitted;
-            ends.insert((now + job.runs, start.id), ());
+            ends.insert((now + remaining[start.id as usize], start.id), ());
             let WaitingJob { id, account, priority, limit, shape, array, .. } = job.waiting.clone();
             running.push(RunningJob {
                 id,
@@ -252,12 +331,17 @@ fn replay(name: &str, policy: &QueuePolicy, lab: &NodeInventory, shapes: &[JobSh
                 shape,
                 on: start.on,
                 leaving: false,
+                preemptible: !start.standing.is_regular(),
                 array,
             });
             waiting.retain(|other| other.id != start.id);
         }
     }
     report(name, shapes, jobs, &waits, busy / (all_gpus as f64 * MONTH_MILLIS as f64));
+    if preemptions > 0 {
+        let lost = 100.0 * lost / (all_gpus as f64 * MONTH_MILLIS as f64);
+        println!("{preemptions:>38} preemptions, {lost:.1} % of all GPU time is lost work");
+    }
     println!("{:>38} passes, slowest {:.1} ms, {:.1} s in all", passes, slowest * 1e3, began.elapsed().as_secs_f64());
 }
 
@@ -293,7 +377,7 @@ fn report(name: &str, shapes: &[JobShape], jobs: &[SimulatedJob], waits: &[Milli
 
 /// Measures one pass over 100,000 waiting jobs on 2,000 nodes with 10,000 GPUs.
 fn full_queue(shapes: &[JobShape]) {
-    let setup = SimulationOptions { nodes: 2_000, jobs: 100_000, users: 200, seed: 11 };
+    let setup = SimulationOptions { nodes: 2_000, jobs: 100_000, users: 200, seed: 11, quota: 0 };
     let lab = lab(setup.nodes);
     let partitions = [(Partition { name: "main".into(), ..Partition::default() }, vec![true; setup.nodes])];
     let mut waiting: Vec<_> = month(&setup, shapes).into_iter().map(|job| job.waiting).collect();
@@ -345,6 +429,7 @@ fn full_queue(shapes: &[JobShape]) {
                 shape,
                 on,
                 leaving: false,
+                preemptible: false,
                 array,
             });
         }
@@ -361,9 +446,24 @@ fn main() {
         // The forecasts are not needed here.
         let hoist = QueuePolicy { forecast: false, ..QueuePolicy::default() };
         let fifo = QueuePolicy { fair: false, backfill: false, aging: 0, ..hoist };
-        replay("first come", &fifo, &lab, &shapes, &jobs);
-        replay("first come, filled", &QueuePolicy { backfill: true, ..fifo }, &lab, &shapes, &jobs);
-        replay("hoist", &hoist, &lab, &shapes, &jobs);
+        let none = Quotas::default();
+        let unlimited = |policy| Scenario { policy, quotas: &none, lending: Lending::Off };
+
+        let quota = Quota { devices: Some(setup.quota), ..Quota::default() };
+        let users = jobs.iter().map(|job| (job.waiting.account.user.clone(), quota.clone()));
+        let quotas = Quotas { users: users.collect(), ..Quotas::default() };
+        let limited = |lending| Scenario { policy: hoist, quotas: &quotas, lending };
+
+        for (name, scenario) in [
+            ("first come", unlimited(fifo)),
+            ("first come, filled", unlimited(QueuePolicy { backfill: true, ..fifo })),
+            ("hoist", unlimited(hoist)),
+            ("quota", limited(Lending::Off)),
+            ("lent, saved hourly", limited(Lending::Checkpoints(HOUR_MILLIS))),
+            ("lent, never saved", limited(Lending::Checkpoints(Millis::MAX))),
+        ] {
+            replay(name, scenario, &lab, &shapes, &jobs);
+        }
     }
     full_queue(&shapes);
 }

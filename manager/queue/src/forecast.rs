@@ -44,7 +44,8 @@ pub(crate) fn forecast(
     for job in line.iter().take(MAX_FORECAST_JOBS) {
         let on = loop {
             let end = job.limit.map_or(NO_END_TIME, |limit| time.saturating_add(limit));
-            let rules = PlacementRules { members, holds: &[], bookings, account: job.account, now: time, end };
+            let rules =
+                PlacementRules { members, holds: &[], bookings, account: job.account, now: time, end, affords: None };
             if let Some(on) = rules.find(&lab, job.shape) {
                 break on;
             }

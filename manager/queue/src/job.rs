@@ -13,6 +13,8 @@ pub struct JobShape {
     /// The devices that each task needs, as indices into [`NodeInventory::wants`].
     pub wants: Vec<usize>,
     pub spread: TaskSpread,
+    /// Whether the job takes all memory of its nodes.
+    pub all_memory: bool,
     /// The index of the partition in [`crate::PassInput::partitions`].
     pub partition: usize,
     /// The nodes on which the job may run, by their index in [`crate::NodeInventory`]; `None` means all nodes of the
@@ -36,6 +38,7 @@ impl JobShape {
         let mut parts: Vec<String> =
             self.wanted(lab).map(|want| want.describe(want.count.saturating_mul(tasks))).collect();
         parts.extend(self.each.times(tasks).describe());
+        parts.extend(self.all_memory.then(|| "all memory of a node".to_owned()));
         if parts.is_empty() { "no resources".to_owned() } else { parts.join(", ") }
     }
 }
@@ -73,6 +76,8 @@ pub struct WaitingJob<I> {
     /// The node with the job's checkpoint, by its index in [`crate::NodeInventory`]. The job starts there if it fits, but does
     /// not wait for this node.
     pub home: Option<usize>,
+    /// Whether the job may exceed its quotas, and gives way to others in return.
+    pub preemptible: bool,
 }
 
 /// An array of similar jobs, with a limit on how many run at once.
@@ -84,7 +89,7 @@ pub struct ArrayLimit<I> {
 }
 
 /// The tasks of a job on one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodePlacement {
     /// The node's index in [`crate::NodeInventory`].
     pub node: usize,
@@ -93,6 +98,8 @@ pub struct NodePlacement {
     pub takes: NodeCapacity,
     /// The devices of each task.
     pub picks: Vec<DevicePick>,
+    /// The number of further GPUs whose CPUs or memory the tasks take.
+    pub stranded: f64,
 }
 
 /// A running job.
@@ -107,6 +114,7 @@ pub struct RunningJob<I> {
     pub on: Vec<NodePlacement>,
     /// Whether the job was preempted and is being stopped.
     pub leaving: bool,
+    pub preemptible: bool,
     pub array: Option<ArrayLimit<I>>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::{DeviceDemand, JobShape, NodeCapacity, NodeDevices, NodePlacement, TaskSpread};
+use crate::{DeviceDemand, JobShape, NodeCapacity, NodeDevices, NodeGpus, NodePlacement, ResourceAmount, TaskSpread};
 
 /// A node with its total and free resources.
 #[derive(Debug, Clone, Default)]
@@ -16,6 +16,7 @@ pub struct Node {
     pub ready: bool,
     /// The index of the node's device set in [`NodeInventory::machines`].
     pub machine: usize,
+    pub gpus: Arc<NodeGpus>,
 }
 
 /// Nodes sorted by the free amount of one resource.
@@ -33,6 +34,8 @@ pub struct NodeInventory {
     nodes: Vec<Node>,
     /// The maximum resources that jobs can use on each node.
     most: Arc<Vec<NodeCapacity>>,
+    /// The CPUs and memory that jobs hold on each node beyond the needs of their GPUs.
+    excess: Vec<ResourceAmount>,
     /// One index for whole devices, followed by one for each request; `None` for requests of no current job.
     indexes: Vec<Option<FreeResourceIndex>>,
 }
@@ -50,8 +53,9 @@ impl NodeInventory {
     pub fn new(wants: Vec<DeviceDemand>, machines: Vec<NodeDevices>, nodes: Vec<Node>) -> Self {
         let most = nodes.iter().map(|node| node.free.clone()).collect();
         let indexes = vec![Some(FreeResourceIndex::new()); wants.len() + 1];
+        let excess = vec![ResourceAmount::default(); nodes.len()];
         let mut lab =
-            Self { wants: Arc::new(wants), machines: Arc::new(machines), nodes, most: Arc::new(most), indexes };
+            Self { wants: Arc::new(wants), machines: Arc::new(machines), nodes, most: Arc::new(most), excess, indexes };
         lab.fill();
         lab
     }
@@ -65,8 +69,30 @@ impl NodeInventory {
             machines: self.machines.clone(),
             nodes: self.nodes.clone(),
             most: self.most.clone(),
+            excess: self.excess.clone(),
             indexes: self.indexes.iter().enumerate().map(keep).collect(),
         }
+    }
+
+    /// Returns a copy in which all nodes are ready, and nothing runs.
+    pub(crate) fn idle(&self) -> Self {
+        let nodes = self.nodes.iter().map(|node| Node { free: node.total.clone(), ready: true, ..node.clone() });
+        Self::new(self.wants.to_vec(), self.machines.to_vec(), nodes.collect())
+    }
+
+    /// Lets jobs strand GPUs on all nodes.
+    pub(crate) fn without_reserves(mut self) -> Self {
+        self.nodes.iter_mut().for_each(|node| Arc::make_mut(&mut node.gpus).is_reserved = false);
+        self
+    }
+
+    /// Returns the part of a node that is not used by anything other than jobs.
+    pub(crate) fn for_jobs(&self, node: usize) -> &NodeCapacity {
+        &self.most[node]
+    }
+
+    pub(crate) fn taken_excess(&self, node: usize) -> ResourceAmount {
+        self.excess[node]
     }
 
     fn fill(&mut self) {
@@ -128,6 +154,10 @@ impl NodeInventory {
     pub(crate) fn place(&self, shape: &JobShape, node: usize, room: &NodeCapacity, most: u32) -> NodePlacement {
         let most = if shape.spread == TaskSpread::OnePerNode { most.min(1) } else { most };
         let mut tasks = shape.each.times_in(&room.amount, most);
+        if shape.all_memory && room.amount.memory < self.most[node].amount.memory {
+            tasks = 0;
+        }
+
         let mut picks = Vec::new();
         let mut parts = Vec::new();
         if !shape.wants.is_empty() {
@@ -141,21 +171,33 @@ impl NodeInventory {
                 .fold(0, |count, _| count + 1);
             parts = room.parts.iter().zip(&free).map(|(before, after)| before - after).collect();
         }
-        let takes = match shape.spread {
-            TaskSpread::WholeNodes => self.nodes[node].total.clone(),
-            TaskSpread::Packed | TaskSpread::OneNode | TaskSpread::OnePerNode => {
-                NodeCapacity { amount: shape.each.times(tasks), parts }
-            }
-        };
-        NodePlacement { node, tasks, takes, picks }
+
+        let takes = self.taken_by(shape, node, NodeCapacity { amount: shape.each.times(tasks), parts });
+        let stranded = self.stranded_by(shape, node, &takes);
+        NodePlacement { node, tasks, takes, picks, stranded }
+    }
+
+    /// Returns the part of a node that a job takes if its tasks there have `requested` this.
+    pub fn taken_by(&self, shape: &JobShape, node: usize, mut requested: NodeCapacity) -> NodeCapacity {
+        if shape.spread == TaskSpread::WholeNodes {
+            return self.nodes[node].total.clone();
+        }
+        if shape.all_memory {
+            requested.amount.memory = self.most[node].amount.memory;
+        }
+        requested
     }
 
     pub(crate) fn take(&mut self, node: usize, room: &NodeCapacity) {
+        self.excess[node] = self.excess[node].plus(&self.excess_in(node, room));
+
         let free = self.nodes[node].free.minus(room);
         self.set_free(node, free);
     }
 
     pub(crate) fn release(&mut self, node: usize, room: &NodeCapacity) {
+        self.excess[node] = self.excess[node].minus(&self.excess_in(node, room));
+
         // Limits the result to the node's total, in case the records are wrong.
         let free = self.nodes[node].free.plus(room).component_min(&self.most[node]);
         self.set_free(node, free);

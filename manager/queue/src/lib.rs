@@ -2,9 +2,10 @@
 //! with reasons.
 //!
 //! - [`NodeInventory`] contains the nodes with their resources and devices; [`WaitingJob`] and [`RunningJob`] are the jobs.
-//! - [`plan`] makes one pass: it sorts the waiting jobs by priority and fair share, starts those that fit, fills gaps
+//! - [`plan()`] makes one pass: it sorts the waiting jobs by priority and fair share, starts those that fit, fills gaps
 //!   with jobs that delay none of those ahead of them, and chooses the jobs that are preempted by more important ones.
 //! - [`QueuePlan`] gives the reason why each pending job is waiting, and its expected start time.
+//! - [`JobCost`] is what a job keeps from others, which counts against its [`Quotas`].
 //! - [`DecayingUsage`] is the past usage of an account, which counts less over time.
 //!
 //! Nothing here blocks, writes, or reads the clock. The same input always gives the same plan, so a month can be
@@ -13,26 +14,35 @@
 //! All times and durations are in milliseconds. Read `pass` first, then `place`.
 #![forbid(unsafe_code)]
 
+mod admission;
 mod amount;
+mod cost;
 mod forecast;
 mod job;
 mod lab;
+mod ledger;
 mod machine;
 mod order;
+mod outlook;
 mod pass;
 mod place;
+mod plan;
 mod policy;
 mod preempt;
 mod quota;
 mod shadow;
 mod usage;
 
+pub use admission::NewJob;
 pub use amount::{NodeCapacity, ResourceAmount};
+pub use cost::{JobCost, NodeGpus};
+pub use hoist_proto::spec::JobStanding;
 pub use job::{ArrayLimit, JobShape, NodePlacement, RunningJob, TaskSpread, WaitingJob};
 pub use lab::{Node, NodeInventory};
 pub use machine::{DeviceCandidates, DeviceDemand, DevicePick, NodeDevices};
-pub use pass::{PassInput, PendingEntry, PendingReason, PlannedStart, QueuePlan, plan};
+pub use pass::plan;
 pub use place::{UnsatisfiableRequest, why_unsatisfiable};
+pub use plan::{PassInput, PendingEntry, PendingReason, PlannedStart, QueuePlan};
 pub use policy::{NodeBooking, Partition, Preemption, QueuePolicy};
 pub use quota::{Quota, Quotas};
 pub use usage::{Account, AccountUsages, DecayingUsage};

@@ -1,4 +1,4 @@
-//! Sorts the queue by priority, then by fair share, then by age.
+//! Sorts the queue by the priorities of partitions and of jobs, then by fair share, then by age.
 //!
 //! The project that has used the least of its share comes first, and within a project, the user who has used the least.
 //! Each job that is placed in the order counts as usage, so that users also take turns within one pass.
@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BinaryHeap, HashMap, VecDeque},
 };
 
-use crate::{Account, AccountUsages, JobShape, Millis, NodeInventory, QueuePolicy, WaitingJob};
+use crate::{Account, AccountUsages, JobShape, Millis, NodeInventory, PassInput, Preemption, QueuePolicy, WaitingJob};
 
 /// The assumed duration of a job without a time limit.
 const ASSUMED_JOB_DURATION: Millis = 3_600_000;
@@ -16,7 +16,7 @@ const ASSUMED_JOB_DURATION: Millis = 3_600_000;
 const CPU_SHARE_WEIGHT: f64 = 1.0 / 32.0;
 
 /// Returns how much a job counts towards fair shares: its devices, and a little for its CPUs.
-pub(crate) fn weight(shape: &JobShape, lab: &NodeInventory) -> f64 {
+fn weight(shape: &JobShape, lab: &NodeInventory) -> f64 {
     let processors = shape.each.nano_cpus as f64 / 1e9 * f64::from(shape.tasks);
     (shape.devices(lab) + processors * CPU_SHARE_WEIGHT).max(0.01)
 }
@@ -61,23 +61,19 @@ struct ProjectQueue<'a> {
     users: Vec<UserQueue<'a>>,
 }
 
-/// Returns the indices of the waiting jobs in the order in which they should start. `weights` are those of the shapes,
-/// and `preempts` says for each shape whether its partition preempts.
-pub(crate) fn order<I>(
-    waiting: &[WaitingJob<I>],
-    weights: &[f64],
-    preempts: &[bool],
-    usages: &AccountUsages,
-    now: Millis,
-    policy: &QueuePolicy,
-) -> Vec<usize> {
-    let mut levels: BTreeMap<Reverse<(i32, i32)>, Vec<usize>> = BTreeMap::new();
-    for (place, job) in waiting.iter().enumerate() {
+/// Returns the indices of the regular or of the preemptible waiting jobs, in the order in which they should start.
+pub(crate) fn order<I>(input: &PassInput<'_, I>, preemptible: bool) -> Vec<usize> {
+    let PassInput { waiting, usages, now, policy, .. } = *input;
+    let weights: Vec<f64> = input.shapes.iter().map(|shape| weight(shape, &input.lab)).collect();
+
+    let mut levels: BTreeMap<Reverse<(i32, i32, i32)>, Vec<usize>> = BTreeMap::new();
+    for (place, job) in waiting.iter().enumerate().filter(|(_, job)| job.preemptible == preemptible) {
+        let partition = input.partition_of(job.shape);
         let aged = aged_priority(job, now, policy);
         // Age does not take a job past one that could preempt it. An old job would otherwise take back the resources
         // that it has just given up, again and again.
-        let rank = if preempts[job.shape] { job.priority } else { aged };
-        levels.entry(Reverse((rank, aged))).or_default().push(place);
+        let rank = if partition.preemption == Preemption::Requeue { job.priority } else { aged };
+        levels.entry(Reverse((partition.priority, rank, aged))).or_default().push(place);
     }
     let mut ordered = Vec::with_capacity(waiting.len());
     // The usage that was added in this pass, for all priorities.
@@ -85,7 +81,7 @@ pub(crate) fn order<I>(
     for (_, mut places) in levels {
         places.sort_by_key(|place| (waiting[*place].submitted, *place));
         if policy.fair {
-            take_turns(waiting, weights, &mut usages, &places, &mut ordered);
+            take_turns(waiting, &weights, &mut usages, &places, &mut ordered);
         } else {
             ordered.extend(places);
         }

@@ -1,112 +1,88 @@
 //! One pass of the queue: which jobs start and where, which are preempted, and why the others wait.
+//!
+//! A pass has one round for each [`JobStanding`], the highest first. Each round plans as if the jobs of lower standing
+//! did not exist, and preempts those that are in its way.
+
+mod give_way;
+mod over_quota;
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, HashMap, HashSet},
-    fmt,
     hash::Hash,
 };
 
+use self::over_quota::{QuotaRefusal, QuotaReservation};
 use crate::{
-    Account, AccountUsages, JobShape, Millis, NO_END_TIME, NodeBooking, NodeInventory, NodePlacement, Partition,
-    Preemption, QueuePolicy, Quotas, RunningJob, WaitingJob,
+    Account, JobCost, JobShape, JobStanding, Millis, NO_END_TIME, NodePlacement, PassInput, PendingEntry,
+    PendingReason, PlannedStart, QueuePlan, WaitingJob,
     forecast::{ForecastJob, forecast},
-    order::{order, weight},
+    ledger::{JobQuotas, QuotaHolder, QuotaLedger},
+    order::order,
+    outlook::ResourceOutlook,
     place::{BackfillReservation, PlacementRules},
-    preempt::victims,
-    quota::QuotaLedger,
-    shadow::{ResourceRelease, hold, releases},
+    preempt::PreemptionVictims,
+    shadow::{ResourceRelease, hold},
 };
-
-/// The input of a pass.
-#[derive(Debug, Clone)]
-pub struct PassInput<'a, I> {
-    pub now: Millis,
-    /// The nodes, without the resources that jobs use.
-    pub lab: NodeInventory,
-    /// The partitions, each with its nodes by their index in the node inventory.
-    pub partitions: &'a [(Partition, Vec<bool>)],
-    pub shapes: &'a [JobShape],
-    pub waiting: &'a [WaitingJob<I>],
-    pub running: &'a [RunningJob<I>],
-    pub usages: &'a AccountUsages,
-    pub quotas: &'a Quotas,
-    pub bookings: &'a [NodeBooking],
-    pub policy: &'a QueuePolicy,
-}
-
-/// The decisions of a pass.
-#[derive(Debug, Clone)]
-pub struct QueuePlan<I> {
-    pub starts: Vec<PlannedStart<I>>,
-    /// The preempted jobs, each with the job that replaces it.
-    pub preempt: Vec<(I, I)>,
-    /// The jobs that still wait, in the order of the queue.
-    pub stays: Vec<PendingEntry<I>>,
-}
-
-/// A job that starts.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlannedStart<I> {
-    pub id: I,
-    pub on: Vec<NodePlacement>,
-    /// Whether the job is backfilled: it fills a gap, and so starts before a job that is ahead of it.
-    pub backfilled: bool,
-}
-
-/// A job that still waits.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PendingEntry<I> {
-    pub id: I,
-    pub reason: PendingReason<I>,
-    /// The job's expected start time, if it can be predicted.
-    pub expected: Option<Millis>,
-}
-
-/// The reason why a job waits.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PendingReason<I> {
-    /// The job cannot start regardless of free resources: it is held, or is waiting for another job or its start time.
-    Blocked(String),
-    /// The job's array has reached its limit of concurrently running jobs.
-    ArrayFull(u32),
-    Quota(String),
-    /// The job is the first in its partition, and does not fit for this reason.
-    First(String),
-    /// Lower-priority jobs are being preempted for this job; lists those that have not been notified yet.
-    GivenWay(Vec<I>),
-    /// The free resources are too small, or reserved for the job ahead.
-    Behind(I),
-}
-
-impl<I: fmt::Display> fmt::Display for PendingReason<I> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Blocked(why) | Self::Quota(why) | Self::First(why) => f.write_str(why),
-            Self::ArrayFull(most) => write!(f, "its array runs at most {most} at once"),
-            Self::GivenWay(_) => f.write_str("lower-priority jobs are being preempted for it"),
-            Self::Behind(first) => write!(f, "behind {first}: resources are in use or reserved"),
-        }
-    }
-}
 
 /// The reason why a job waits, and its expected start.
 type PendingOutcome<I> = (PendingReason<I>, Option<Millis>);
 
-/// The state of a partition during the pass.
-struct PartitionState<I> {
-    first: I,
-    hold: BackfillReservation,
-}
-
-/// A job that starts in this pass, for the forecast.
+/// A job that gets resources in this pass, and when it releases them.
 struct StartedJob {
     at: Millis,
     on: Vec<NodePlacement>,
 }
 
-/// A group of jobs that either all fit or do not: they have the same shape and, if nodes are reserved for some
-/// accounts, the same account.
+/// What a pass knows about a running job.
+struct RunningState<'a> {
+    quotas: JobQuotas<'a>,
+    cost: JobCost,
+    standing: JobStanding,
+    is_leaving: bool,
+}
+
+/// The waiting job that is being considered.
+struct Applicant<'a, I> {
+    job: &'a WaitingJob<I>,
+    shape: &'a JobShape,
+    /// Empty for a job that asks for a loan.
+    quotas: JobQuotas<'a>,
+    /// The latest end of the job if it starts now.
+    end: Millis,
+}
+
+impl<I> Applicant<'_, I> {
+    /// Returns the time for which the job reserves device hours.
+    fn budgeted_time(&self) -> Option<Millis> {
+        self.job.limit.filter(|_| !self.job.preemptible)
+    }
+}
+
+/// The result of searching for a job's resources.
+enum SearchResult<'a, I> {
+    Free(Vec<NodePlacement>),
+    /// Jobs of lower standing have them.
+    Lent(PreemptionVictims),
+    /// The job is the first in its partition, and jobs of lower priority have them.
+    Outranked(PreemptionVictims),
+    /// The job is the first in its partition, and gets them later.
+    Reserved(PendingReason<I>, JobCost, BackfillReservation),
+    /// The job would cost more on the suitable nodes than its quotas allow.
+    TooCostly(QuotaRefusal<'a>),
+    /// Nothing is reserved for the job: it is not the first, or its nodes are down or booked.
+    Unavailable(PendingReason<I>),
+}
+
+/// Jobs with the same shape and, where that matters, the same account.
 type JobGroupKey<'a> = (usize, Option<&'a Account>);
+
+/// A job that got no resources. The jobs of its group that end no earlier get none either, as the free resources only
+/// decrease.
+struct FailedSearch<I> {
+    end: Millis,
+    reason: PendingReason<I>,
+}
 
 /// Plans one pass.
 pub fn plan<I: Clone + Eq + Hash + Ord>(input: &PassInput<'_, I>) -> QueuePlan<I> {
@@ -115,111 +91,164 @@ pub fn plan<I: Clone + Eq + Hash + Ord>(input: &PassInput<'_, I>) -> QueuePlan<I
 
 struct SchedulingPass<'a, I> {
     input: &'a PassInput<'a, I>,
-    lab: NodeInventory,
-    /// The number of devices that each shape needs in total.
-    devices: Vec<f64>,
+    /// In the order of the input's running jobs.
+    running: Vec<RunningState<'a>>,
+    outlook: ResourceOutlook,
     ledger: QuotaLedger<'a>,
     arrays: HashMap<&'a I, u32>,
-    lines: BTreeMap<usize, PartitionState<I>>,
     started: Vec<StartedJob>,
-    /// Groups that did not fit. They cannot fit later in the pass either, as the free resources only decrease.
-    failed: HashSet<(JobGroupKey<'a>, usize)>,
-    /// Groups that would not even fit if all jobs had ended, with the reason.
-    hopeless: HashMap<JobGroupKey<'a>, PendingReason<I>>,
+    /// The standing of the jobs in the current round, and the lowest of any running job.
+    standing: JobStanding,
+    lowest_standing: JobStanding,
+    /// The first job of this round that waits for resources, by partition.
+    firsts: BTreeMap<usize, I>,
+    holds: Vec<BackfillReservation>,
+    quota_reservations: HashMap<QuotaHolder<'a>, QuotaReservation<I>>,
+    failed: HashMap<JobGroupKey<'a>, FailedSearch<I>>,
+    /// The shapes and accounts for which no room could be made in a quota.
+    over_quota: HashSet<(usize, &'a Account)>,
     out: QueuePlan<I>,
 }
 
 impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
     fn new(input: &'a PassInput<'a, I>) -> Self {
-        let mut lab = input.lab.clone();
-        let devices: Vec<f64> = input.shapes.iter().map(|shape| shape.devices(&lab)).collect();
-        let mut ledger = QuotaLedger::new(input.quotas);
+        let mut outlook = ResourceOutlook::new(input.lab.clone());
+        let mut ledger = QuotaLedger::default();
         let mut arrays: HashMap<&I, u32> = HashMap::new();
+        let mut running = Vec::with_capacity(input.running.len());
+
         for job in input.running {
-            lab.take_all(&job.on);
-            ledger.take(&job.account, devices[job.shape]);
+            let quotas = JobQuotas::of(input.quotas, &job.account, input.partition_of(job.shape));
+            let cost = JobCost::of(&input.lab, &input.shapes[job.shape], &job.on);
+            outlook.take(&job.on);
+            if !job.preemptible {
+                ledger.take(quotas, &cost, 0);
+            }
             if let Some(array) = &job.array {
                 *arrays.entry(&array.of).or_default() += 1;
             }
+            running.push(RunningState { quotas, cost, standing: JobStanding::Regular, is_leaving: job.leaving });
         }
+        input.running.iter().filter(|job| job.leaving).for_each(|job| outlook.stop(&job.on));
+
+        let stays = Vec::with_capacity(input.waiting.len());
         Self {
             input,
-            lab,
-            devices,
+            running,
+            outlook,
             ledger,
             arrays,
-            lines: BTreeMap::new(),
             started: Vec::new(),
-            failed: HashSet::new(),
-            hopeless: HashMap::new(),
-            out: QueuePlan { starts: Vec::new(), preempt: Vec::new(), stays: Vec::with_capacity(input.waiting.len()) },
+            standing: JobStanding::Regular,
+            lowest_standing: JobStanding::Regular,
+            firsts: BTreeMap::new(),
+            holds: Vec::new(),
+            quota_reservations: HashMap::new(),
+            failed: HashMap::new(),
+            over_quota: HashSet::new(),
+            out: QueuePlan { starts: Vec::new(), preempt: Vec::new(), stays, standings: Vec::new() },
         }
     }
 
     fn run(mut self) -> QueuePlan<I> {
         let input = self.input;
-        let weights: Vec<f64> = input.shapes.iter().map(|shape| weight(shape, &input.lab)).collect();
-        let mut waits = Vec::new();
-        let preempts = |shape: &JobShape| input.partitions[shape.partition].0.preemption == Preemption::Requeue;
-        let preempts: Vec<bool> = input.shapes.iter().map(preempts).collect();
-        for place in order(input.waiting, &weights, &preempts, input.usages, input.now, input.policy) {
-            let job = &input.waiting[place];
-            if let Err((reason, expected)) = self.consider(job) {
-                if let PendingReason::GivenWay(gone) = &reason {
-                    self.out.preempt.extend(gone.iter().map(|gone| (gone.clone(), job.id.clone())));
-                }
-                self.out.stays.push(PendingEntry { id: job.id.clone(), reason, expected });
-                waits.push(job);
+
+        self.update_standings();
+        let regular = self.round(JobStanding::Regular, order(input, false));
+        if input.policy.forecast {
+            self.forecast(&regular);
+        }
+
+        // The jobs that have just started may have pushed preemptible ones out of their quotas.
+        self.ledger = self.update_standings();
+        let preemptible = self.round(JobStanding::Preemptible, order(input, true));
+
+        let mut borrowers = Vec::new();
+        for (stay, place) in self.out.stays.split_off(regular.len()).into_iter().zip(preemptible) {
+            match stay.reason {
+                PendingReason::Quota(_) => borrowers.push(place),
+                _ => self.out.stays.push(stay),
             }
         }
-        if input.policy.forecast {
-            self.forecast(&waits);
-        }
+        self.round(JobStanding::OnLoan, borrowers);
+
+        let kept = input.running.iter().zip(&self.running).filter(|(job, state)| job.preemptible && !state.is_leaving);
+        self.out.standings = kept.map(|(job, state)| (job.id.clone(), state.standing)).collect();
         self.out
     }
 
-    /// Predicts the starts of the jobs behind the first one. `waits` are the jobs of the plan's entries.
-    fn forecast(&mut self, waits: &[&'a WaitingJob<I>]) {
+    /// Considers the waiting jobs with these indices, and returns those that still wait.
+    fn round(&mut self, standing: JobStanding, mut places: Vec<usize>) -> Vec<usize> {
+        let input = self.input;
+        if places.is_empty() {
+            return places;
+        }
+
+        self.standing = standing;
+        self.lowest_standing = self.running.iter().map(|job| job.standing).min().unwrap_or(standing);
+        let all = input.running.iter().zip(&self.running);
+        let lower = all.filter(|(_, state)| state.standing < standing && !state.is_leaving);
+        self.outlook.set_reclaimable(lower.map(|(job, _)| job.on.as_slice()));
+
+        // What the last round has reserved for later can be lent until then.
+        self.holds.retain(|hold| hold.from <= input.now);
+        self.quota_reservations.clear();
+        self.firsts.clear();
+        self.failed.clear();
+
+        places.retain(|place| {
+            let job = &input.waiting[*place];
+            let Err((reason, expected)) = self.consider(job) else { return false };
+            self.out.stays.push(PendingEntry { id: job.id.clone(), reason, expected });
+            true
+        });
+        places
+    }
+
+    /// Predicts the starts of the jobs behind the first one. `waits` are the indices of the jobs of the plan's entries.
+    fn forecast(&mut self, waits: &[usize]) {
         let input = self.input;
         let mut lines: BTreeMap<usize, Vec<ForecastJob<'_>>> = BTreeMap::new();
-        for (stay, job) in waits.iter().enumerate() {
-            let answer = &self.out.stays[stay];
-            let in_line = match &answer.reason {
-                PendingReason::First(_) | PendingReason::GivenWay(_) => answer.expected.is_some(),
-                PendingReason::Behind(_) => true,
-                PendingReason::Blocked(_) | PendingReason::ArrayFull(_) | PendingReason::Quota(_) => false,
-            };
-            if in_line {
+        for (stay, place) in waits.iter().enumerate() {
+            let job = &input.waiting[*place];
+            let PendingEntry { reason, expected, .. } = &self.out.stays[stay];
+            if matches!((reason, expected), (PendingReason::First(_), Some(_)) | (PendingReason::Behind(_), _)) {
                 let shape = &input.shapes[job.shape];
-                let (account, limit, expected) = (&job.account, job.limit, answer.expected);
-                let one = ForecastJob { stay, shape, account, limit, expected };
+                let one = ForecastJob { stay, shape, account: &job.account, limit: job.limit, expected: *expected };
                 lines.entry(shape.partition).or_default().push(one);
             }
         }
-        if lines.values().all(|line| line.len() < 2) {
+        lines.retain(|_, line| line.iter().any(|job| job.expected.is_none()));
+        if lines.is_empty() {
             return;
         }
+
         let releases = self.releases();
         let releases: Vec<_> = releases.iter().map(|release| (release.at, release.on)).collect();
         let mut answers = Vec::new();
-        for (partition, line) in lines.iter().filter(|(_, line)| line.len() > 1) {
+        for (partition, line) in &lines {
             let members = &input.partitions[*partition].1;
-            answers.extend(forecast(self.lab.clone(), members, input.bookings, line, &releases, input.now));
+            let lab = self.outlook.reclaimed().clone();
+            answers.extend(forecast(lab, members, input.bookings, line, &releases, input.now));
         }
         for (stay, at) in answers {
             self.out.stays[stay].expected = Some(at);
         }
     }
 
-    /// Returns when running jobs, and those that start in this pass, release their resources.
+    /// Returns when the jobs that do not give way to this round release their resources.
     fn releases(&self) -> Vec<ResourceRelease<'_>> {
-        let mut all = releases(self.input.running, self.input.now);
-        all.extend(self.started.iter().map(|started| ResourceRelease { at: started.at, on: &started.on }));
-        all.sort_by_key(|release| release.at);
-        all
+        let all = self.input.running.iter().zip(&self.running);
+        let staying = all.filter(|(_, state)| !state.is_leaving && state.standing >= self.standing);
+        let running = staying.map(|(job, _)| ResourceRelease { at: job.end().max(self.input.now), on: &job.on });
+        let started = self.started.iter().map(|started| ResourceRelease { at: started.at, on: &started.on });
+
+        let mut releases: Vec<_> = running.chain(started).collect();
+        releases.sort_by_key(|release| release.at);
+        releases
     }
 
-    /// Starts the job, or records why it waits.
+    /// Starts the job, or returns why it waits.
     fn consider(&mut self, job: &'a WaitingJob<I>) -> Result<(), PendingOutcome<I>> {
         let input = self.input;
         if let Some(why) = &job.blocked {
@@ -231,108 +260,152 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         {
             return Err((PendingReason::ArrayFull(array.at_once), None));
         }
+
         let shape = &input.shapes[job.shape];
-        if let Some(why) = self.ledger.exceeded_quota(&job.account, self.devices[job.shape]) {
-            return Err((PendingReason::Quota(why), None));
-        }
-        let group = self.group(job.shape, &job.account);
-        if let Some(why) = self.hopeless.get(&group) {
-            return Err((why.clone(), None));
-        }
-        let line = self.lines.get(&shape.partition);
-        if let Some(line) = line.filter(|_| !input.policy.backfill) {
-            return Err((PendingReason::Behind(line.first.clone()), None));
-        }
         let end = job.limit.map_or(NO_END_TIME, |limit| input.now.saturating_add(limit));
-        let key = (group, self.end_class(end));
-        if let Some(line) = line.filter(|_| self.failed.contains(&key)) {
-            return Err((PendingReason::Behind(line.first.clone()), None));
-        }
-        let members = &input.partitions[shape.partition].1;
-        let holds: Vec<&BackfillReservation> = self.lines.values().map(|line| &line.hold).collect();
-        let rules = PlacementRules {
-            members,
-            holds: &holds,
-            bookings: input.bookings,
-            account: &job.account,
-            now: input.now,
-            end,
+        let quotas = match self.standing {
+            JobStanding::OnLoan => JobQuotas::default(),
+            _ => JobQuotas::of(input.quotas, &job.account, input.partition_of(job.shape)),
         };
-        let at_home = job.home.and_then(|home| rules.find_at(&self.lab, shape, home));
-        if let Some(on) = at_home.or_else(|| rules.find(&self.lab, shape)) {
-            let backfilled = line.is_some();
-            self.start(job, on, end, backfilled);
-            return Ok(());
+        let applicant = Applicant { job, shape, quotas, end };
+        if !quotas.is_empty()
+            && let Some(refusal) = self.refusal(&applicant, &JobCost::requested(&input.lab, shape))
+        {
+            return Err(self.over_quota(&applicant, refusal));
         }
-        if let Some(line) = line {
-            let first = line.first.clone();
-            self.failed.insert(key);
-            return Err((PendingReason::Behind(first), None));
+
+        if let Some(first) = self.firsts.get(&shape.partition).filter(|_| !input.policy.backfill) {
+            return Err((PendingReason::Behind(first.clone()), None));
         }
-        let (outcome, line) = self.first_in_line(job, shape, &rules);
-        if let Some(line) = line {
-            self.lines.insert(shape.partition, line);
-        } else {
-            self.hopeless.insert(group, outcome.0.clone());
+        let failure = |account| self.failed.get(&(job.shape, account)).filter(|failed| failed.end <= end);
+        if let Some(failed) = failure(None).or_else(|| failure(Some(&job.account))) {
+            return Err((failed.reason.clone(), None));
         }
-        // Whether a group fits was first determined without the resources that are reserved for the first job.
-        self.failed.clear();
-        Err(outcome)
+
+        let result = self.search(&applicant);
+        self.apply(&applicant, result)
     }
 
-    fn start(&mut self, job: &'a WaitingJob<I>, on: Vec<NodePlacement>, end: Millis, backfilled: bool) {
-        self.lab.take_all(&on);
-        for hold in self.lines.values_mut().map(|line| &mut line.hold).filter(|hold| end > hold.from) {
+    fn rules<'r>(&'r self, applicant: &Applicant<'a, I>, affords: &'r dyn Fn(&JobCost) -> bool) -> PlacementRules<'r> {
+        PlacementRules {
+            members: &self.input.partitions[applicant.shape.partition].1,
+            holds: &self.holds,
+            bookings: self.input.bookings,
+            account: &applicant.job.account,
+            now: self.input.now,
+            end: applicant.end,
+            affords: Some(affords),
+        }
+    }
+
+    fn search(&self, applicant: &Applicant<'a, I>) -> SearchResult<'a, I> {
+        let Applicant { job, shape, .. } = *applicant;
+        let refused = Cell::new(None);
+        let affords = |cost: &JobCost| {
+            let Some(refusal) = self.refusal(applicant, cost) else { return true };
+            // The most suitable node is tried first.
+            refused.set(refused.take().or(Some(refusal)));
+            false
+        };
+        let rules = self.rules(applicant, &affords);
+        let unavailable = |reason| refused.take().map_or(SearchResult::Unavailable(reason), SearchResult::TooCostly);
+
+        let at_home = job.home.and_then(|home| rules.find_at(self.outlook.now(), shape, home));
+        if let Some(on) = at_home.or_else(|| rules.find(self.outlook.now(), shape)) {
+            return SearchResult::Free(on);
+        }
+        if let Some(found) = self.reclaim(applicant, &rules) {
+            return SearchResult::Lent(found);
+        }
+        if job.preemptible
+            && let Some(refusal) = refused.take()
+        {
+            // It can borrow what it has found.
+            return SearchResult::TooCostly(refusal);
+        }
+        if let Some(first) = self.firsts.get(&shape.partition) {
+            return unavailable(PendingReason::Behind(first.clone()));
+        }
+
+        if let Some(found) = self.outrank(applicant, &rules) {
+            return SearchResult::Outranked(found);
+        }
+        let lab = self.outlook.reclaimed();
+        let reserved = hold(lab, shape, &rules, job.limit, &self.releases());
+        let why = PendingReason::First(rules.explain(self.outlook.now(), shape));
+        match reserved {
+            Some((on, hold)) => SearchResult::Reserved(why, JobCost::of(lab, shape, &on), hold),
+            None => unavailable(why),
+        }
+    }
+
+    fn apply(&mut self, applicant: &Applicant<'a, I>, result: SearchResult<'a, I>) -> Result<(), PendingOutcome<I>> {
+        let Applicant { job, shape, quotas, end } = *applicant;
+
+        match result {
+            SearchResult::Free(mut on) => {
+                let cost = self.allocate(applicant, &mut on);
+                let backfilled = self.firsts.contains_key(&shape.partition);
+                self.out.starts.push(PlannedStart {
+                    id: job.id.clone(),
+                    on,
+                    backfilled,
+                    cost,
+                    standing: self.standing,
+                });
+                Ok(())
+            }
+            SearchResult::Lent(found) => Err(self.preempt(applicant, found)),
+            SearchResult::Outranked(found) => {
+                self.firsts.insert(shape.partition, job.id.clone());
+                Err(self.preempt(applicant, found))
+            }
+            SearchResult::Reserved(why, cost, hold) => {
+                let from = hold.from;
+                self.firsts.insert(shape.partition, job.id.clone());
+                self.holds.push(hold);
+                if self.is_overdue(applicant) {
+                    self.reserve_quotas(applicant, quotas, &cost, from);
+                }
+                Err((why, (from < NO_END_TIME).then_some(from)))
+            }
+            SearchResult::TooCostly(refusal) => {
+                let reason = PendingReason::Quota(refusal.reason.clone());
+                self.failed.insert((job.shape, Some(&job.account)), FailedSearch { end, reason });
+                Err(self.over_quota(applicant, refusal))
+            }
+            SearchResult::Unavailable(reason) => {
+                let account = (!self.input.bookings.is_empty()).then_some(&job.account);
+                self.failed.insert((job.shape, account), FailedSearch { end, reason: reason.clone() });
+                Err((reason, None))
+            }
+        }
+    }
+
+    /// Gives a job its resources, on the nodes and in its quotas, and returns its cost.
+    fn allocate(&mut self, applicant: &Applicant<'a, I>, on: &mut [NodePlacement]) -> JobCost {
+        // A job does not pay for a shortage that jobs of lower standing cause.
+        for placement in on.iter_mut() {
+            placement.stranded =
+                self.outlook.reclaimed().stranded_by(applicant.shape, placement.node, &placement.takes);
+        }
+        let cost = JobCost::of(&self.input.lab, applicant.shape, on);
+        self.ledger.take(applicant.quotas, &cost, applicant.budgeted_time().unwrap_or(0));
+
+        self.outlook.take(on);
+        for hold in self.holds.iter_mut().filter(|hold| applicant.end > hold.from) {
             // Fewer resources now remain beside those reserved for the first job.
-            for placement in &on {
+            for placement in on.iter() {
                 if let Some(spare) = hold.spare.get_mut(&placement.node) {
                     *spare = spare.minus(&placement.takes);
                 }
             }
         }
-        self.ledger.take(&job.account, self.devices[job.shape]);
-        if let Some(array) = &job.array {
+
+        if let Some(array) = &applicant.job.array {
             *self.arrays.entry(&array.of).or_default() += 1;
         }
-        self.started.push(StartedJob { at: end, on: on.clone() });
-        self.out.starts.push(PlannedStart { id: job.id.clone(), on, backfilled });
-    }
-
-    /// Handles the first job that does not fit: preempts others, or reserves nodes for it.
-    fn first_in_line(
-        &self,
-        job: &WaitingJob<I>,
-        shape: &JobShape,
-        rules: &PlacementRules<'_>,
-    ) -> (PendingOutcome<I>, Option<PartitionState<I>>) {
-        let input = self.input;
-        let partition = &input.partitions[shape.partition].0;
-        let line = |hold| PartitionState { first: job.id.clone(), hold };
-        if partition.preemption == Preemption::Requeue
-            && let Some(found) =
-                victims(&self.lab, input.shapes, shape, rules, job.priority, partition.min_run, input.running)
-        {
-            let gone = found.jobs.iter().map(|place| input.running[*place].id.clone()).collect();
-            return ((PendingReason::GivenWay(gone), Some(input.now)), Some(line(found.hold)));
-        }
-        let all = self.releases();
-        let why = PendingReason::First(rules.explain(&self.lab, shape));
-        match hold(&self.lab, shape, rules, job.limit, &all) {
-            Some((at, kept)) => ((why, (at < NO_END_TIME).then_some(at)), Some(line(kept))),
-            // The job's nodes are down or reserved. Nothing can be reserved for it, so it does not delay other jobs.
-            None => ((why, None), None),
-        }
-    }
-
-    fn group(&self, shape: usize, account: &'a Account) -> JobGroupKey<'a> {
-        (shape, (!self.input.bookings.is_empty()).then_some(account))
-    }
-
-    /// Returns the interval between reservation times in which a job ends. Two jobs with the same shape and the same
-    /// interval either both fit or do not.
-    fn end_class(&self, end: Millis) -> usize {
-        let holds = self.lines.values().map(|line| line.hold.from);
-        let dates = holds.chain(self.input.bookings.iter().map(|booking| booking.from));
-        dates.filter(|date| end > *date).count()
+        self.started.push(StartedJob { at: applicant.end, on: on.to_vec() });
+        cost
     }
 }

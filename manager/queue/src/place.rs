@@ -1,10 +1,10 @@
 //! Finds nodes for a job: those where it leaves the smallest gaps, without delaying jobs ahead of it.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, cell::Cell, collections::BTreeMap, slice};
 
 use crate::{
-    Account, JobShape, Millis, NodeBooking, NodeCapacity, NodeInventory, NodePlacement, ResourceAmount, TaskSpread,
-    lab::PrimaryRequest,
+    Account, JobCost, JobShape, Millis, NodeBooking, NodeCapacity, NodeInventory, NodePlacement, ResourceAmount,
+    TaskSpread, lab::PrimaryRequest,
 };
 
 /// The nodes that are reserved for the first job from some time on, and their remaining resources.
@@ -19,12 +19,14 @@ pub(crate) struct PlacementRules<'a> {
     /// Whether each node belongs to the partition.
     pub(crate) members: &'a [bool],
     /// The reservations for all jobs ahead, of all partitions.
-    pub(crate) holds: &'a [&'a BackfillReservation],
+    pub(crate) holds: &'a [BackfillReservation],
     pub(crate) bookings: &'a [NodeBooking],
     pub(crate) account: &'a Account,
     pub(crate) now: Millis,
     /// The latest time at which the job will have ended.
     pub(crate) end: Millis,
+    /// Whether the job's quotas have room for a cost.
+    pub(crate) affords: Option<&'a dyn Fn(&JobCost) -> bool>,
 }
 
 impl PlacementRules<'_> {
@@ -47,12 +49,34 @@ impl PlacementRules<'_> {
 
     /// Returns the nodes for a job with this shape, if it fits now.
     pub(crate) fn find(&self, lab: &NodeInventory, shape: &JobShape) -> Option<Vec<NodePlacement>> {
+        // GPUs are only stranded if there is no other way.
+        let would_strand = Cell::new(false);
+        let strands_none = |cost: &JobCost| {
+            would_strand.set(would_strand.get() || !cost.stranded.is_empty());
+            cost.stranded.is_empty() && self.affords.is_none_or(|affords| affords(cost))
+        };
+        let found = PlacementRules { affords: Some(&strands_none), ..*self }.search(lab, shape);
+
+        if found.is_none() && would_strand.get() { self.search(lab, shape) } else { found }
+    }
+
+    /// Returns whether the job may cost what it does on these nodes.
+    fn allows(&self, lab: &NodeInventory, shape: &JobShape, on: &[NodePlacement]) -> bool {
+        let takes_reserve = |one: &NodePlacement| one.stranded > 0.0 && lab.node(one.node).gpus.is_reserved;
+
+        (shape.all_memory || !on.iter().any(takes_reserve))
+            && self.affords.is_none_or(|affords| affords(&JobCost::of(lab, shape, on)))
+    }
+
+    fn search(&self, lab: &NodeInventory, shape: &JobShape) -> Option<Vec<NodePlacement>> {
         let leading = lab.primary_request(shape);
-        match shape.spread {
+        let found = match shape.spread {
             TaskSpread::WholeNodes => self.find_whole(lab, shape, leading),
             TaskSpread::OneNode => self.find_one(lab, shape, leading, shape.tasks, &[]).map(|one| vec![one]),
             TaskSpread::Packed | TaskSpread::OnePerNode => self.find_packed(lab, shape, leading),
-        }
+        };
+
+        found.filter(|on| on.len() == 1 || self.allows(lab, shape, on))
     }
 
     /// Returns a placement with all tasks on this node, if they fit there now.
@@ -64,7 +88,7 @@ impl PlacementRules<'_> {
             return None;
         }
         let placement = lab.place(shape, place, &room, tasks);
-        (placement.tasks == tasks).then(|| vec![placement])
+        (placement.tasks == tasks).then(|| vec![placement]).filter(|on| self.allows(lab, shape, on))
     }
 
     fn find_one(
@@ -80,7 +104,8 @@ impl PlacementRules<'_> {
             .filter(|place| used.iter().all(|placement| placement.node != *place))
             .find_map(|place| {
                 let room = self.room(lab, shape, place).filter(|room| wanted.fits(&room.amount))?;
-                Some(lab.place(shape, place, &room, tasks)).filter(|placement| placement.tasks == tasks)
+                Some(lab.place(shape, place, &room, tasks))
+                    .filter(|one| one.tasks == tasks && self.allows(lab, shape, slice::from_ref(one)))
             })
     }
 
@@ -100,7 +125,7 @@ impl PlacementRules<'_> {
         let mut on: Vec<NodePlacement> = Vec::new();
         for place in lab.emptiest_nodes(leading) {
             let Some(room) = self.room(lab, shape, place) else { continue };
-            let placement = lab.place(shape, place, &room, left);
+            let placement = self.place_most(lab, shape, place, &room, left);
             if placement.tasks == 0 {
                 continue;
             }
@@ -115,12 +140,28 @@ impl PlacementRules<'_> {
         None
     }
 
+    /// Places as many tasks on a node as fit and are allowed there, but at most `most`.
+    fn place_most(
+        &self,
+        lab: &NodeInventory,
+        shape: &JobShape,
+        node: usize,
+        room: &NodeCapacity,
+        most: u32,
+    ) -> NodePlacement {
+        let mut placement = lab.place(shape, node, room, most);
+        while placement.tasks > 0 && !self.allows(lab, shape, slice::from_ref(&placement)) {
+            placement = lab.place(shape, node, room, placement.tasks - 1);
+        }
+        placement
+    }
+
     fn find_whole(&self, lab: &NodeInventory, shape: &JobShape, leading: PrimaryRequest) -> Option<Vec<NodePlacement>> {
         let on: Vec<_> = lab
             .best_fit_nodes(leading, 1)
             .filter(|place| self.room(lab, shape, *place).is_some_and(|room| *room == lab.node(*place).total))
             .map(|place| lab.place(shape, place, &lab.node(place).total, 1))
-            .filter(|placement| placement.tasks == 1)
+            .filter(|one| one.tasks == 1 && self.allows(lab, shape, slice::from_ref(one)))
             .take(shape.tasks as usize)
             .collect();
         (on.len() == shape.tasks as usize).then_some(on)
@@ -144,7 +185,7 @@ impl PlacementRules<'_> {
                 match self.room(lab, shape, place) {
                     None => booked += 1,
                     Some(room) if whole && *room != node.total => busy += 1,
-                    Some(room) if lab.place(shape, place, &room, 1).tasks == 0 => busy += 1,
+                    Some(room) if self.place_most(lab, shape, place, &room, 1).tasks == 0 => busy += 1,
                     Some(_) => {}
                 }
             }

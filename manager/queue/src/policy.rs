@@ -1,6 +1,6 @@
 //! The queue's rules, which administrators define.
 
-use crate::{Account, Millis};
+use crate::{Account, Millis, Quota};
 
 /// The rules for the whole queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,12 +24,17 @@ impl Default for QueuePolicy {
 }
 
 /// A group of nodes with separate rules.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Partition {
     pub name: String,
     pub preemption: Preemption,
     /// A job is not preempted before it has run this long.
     pub min_run: Millis,
+    /// Takes precedence over the priorities of jobs.
+    pub priority: i32,
+    /// The limits for all jobs together, and for those of each user.
+    pub quota: Quota,
+    pub user_quota: Quota,
 }
 
 /// Whether a running job can be stopped for one with a higher priority.

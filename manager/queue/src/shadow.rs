@@ -1,7 +1,7 @@
 //! Finds out when the first job can start, and what may run until then.
 
 use crate::{
-    JobShape, Millis, NO_END_TIME, NodeInventory, NodePlacement, RunningJob,
+    JobShape, Millis, NO_END_TIME, NodeInventory, NodePlacement,
     place::{BackfillReservation, PlacementRules},
 };
 
@@ -9,20 +9,6 @@ use crate::{
 pub(crate) struct ResourceRelease<'a> {
     pub(crate) at: Millis,
     pub(crate) on: &'a [NodePlacement],
-}
-
-/// Returns the resources that running jobs release, sorted by time.
-pub(crate) fn releases<'a, I>(running: &'a [RunningJob<I>], now: Millis) -> Vec<ResourceRelease<'a>> {
-    let mut releases: Vec<_> = running
-        .iter()
-        .map(|job| {
-            // Count the resources of preempted jobs as free.
-            let at = if job.leaving { now } else { job.end().max(now) };
-            ResourceRelease { at, on: &job.on }
-        })
-        .collect();
-    releases.sort_by_key(|release| release.at);
-    releases
 }
 
 /// Finds the earliest time at which a job fits, and reserves its nodes from then on.
@@ -34,7 +20,7 @@ pub(crate) fn hold(
     rules: &PlacementRules<'_>,
     limit: Option<Millis>,
     releases: &[ResourceRelease<'_>],
-) -> Option<(Millis, BackfillReservation)> {
+) -> Option<(Vec<NodePlacement>, BackfillReservation)> {
     let at_after = |count: usize| count.checked_sub(1).map_or(rules.now, |last| releases[last].at);
     let leading = lab.primary_request(shape);
     let lab_after = |count: usize| {
@@ -68,5 +54,5 @@ pub(crate) fn hold(
         .iter()
         .map(|placement| (placement.node, lab_then.node(placement.node).free.minus(&placement.takes)))
         .collect();
-    Some((from, BackfillReservation { from, spare }))
+    Some((on, BackfillReservation { from, spare }))
 }

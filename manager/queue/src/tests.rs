@@ -1,6 +1,8 @@
 #![allow(clippy::unwrap_used)]
 //! Tests plans for small clusters, formatted as text.
 
+mod quotas;
+
 use std::fmt::Write as _;
 
 use proptest::prelude::*;
@@ -51,8 +53,9 @@ fn machine(gpus: u32) -> NodeDevices {
 }
 
 fn node(name: &str, machine: usize, parts: Vec<u32>) -> Node {
+    let gpus = NodeGpus { devices: (0..parts.len()).collect(), ..NodeGpus::default() }.into();
     let total = NodeCapacity { amount: ResourceAmount { nano_cpus: 64_000_000_000, memory: 1 << 40 }, parts };
-    Node { name: name.into(), free: total.clone(), total, ready: true, machine }
+    Node { name: name.into(), free: total.clone(), total, ready: true, machine, gpus }
 }
 
 /// Returns the shape of a job with one task and this many GPUs.
@@ -62,6 +65,7 @@ fn shape(count: u32) -> JobShape {
         each: cpus(count),
         wants: vec![count as usize - 1],
         spread: TaskSpread::Packed,
+        all_memory: false,
         partition: 0,
         eligible: None,
     }
@@ -116,6 +120,7 @@ impl QueueFixture {
             blocked: None,
             array: None,
             home: None,
+            preemptible: false,
         });
         self.waiting.last_mut().unwrap()
     }
@@ -140,8 +145,9 @@ impl QueueFixture {
             started: NOW - HOUR,
             limit: ends_in.map(|hours| (hours + 1) * HOUR),
             shape,
-            on: vec![NodePlacement { node, tasks: 1, takes, picks: Vec::new() }],
+            on: vec![NodePlacement { node, tasks: 1, takes, ..NodePlacement::default() }],
             leaving: false,
+            preemptible: false,
             array: None,
         });
         self.running.last_mut().unwrap()
@@ -331,9 +337,6 @@ fn quotas_array_limits_and_holds_do_not_block_other_jobs() {
          x2 waits: its array runs at most 1 at once\n\
          a2 waits: quota of user ann: 2 of 2 devices are held\n"
     );
-    assert!(
-        bench.quotas.why_never_allowed(&bench.waiting[0].account, &shape(3), &bench.lab).unwrap().contains("2 devices")
-    );
 }
 
 #[test]
@@ -505,7 +508,7 @@ proptest! {
                 }
                 bench.running.push(RunningJob {
                     id: job.id, account: job.account, priority: job.priority, started: NOW, limit: job.limit,
-                    shape: job.shape, on: start.on.clone(), leaving: false, array: None,
+                    shape: job.shape, on: start.on.clone(), leaving: false, preemptible: false, array: None,
                 });
             }
             let first = plan.stays.iter().find_map(|stay| match stay.reason {
@@ -566,7 +569,7 @@ proptest! {
             }
             running.push(RunningJob {
                 id: job.id.clone(), account: job.account.clone(), priority: job.priority, started: NOW,
-                limit: job.limit, shape: job.shape, on: start.on.clone(), leaving: false, array: None,
+                limit: job.limit, shape: job.shape, on: start.on.clone(), leaving: false, preemptible: false, array: None,
             });
         }
         // At the expected start, when all jobs whose time is up have ended, the first job fits.

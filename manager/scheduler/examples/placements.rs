@@ -78,6 +78,8 @@ fn task(service: &ServiceId, spread: bool) -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        job_orders: Default::default(),
+        freeze: None,
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,

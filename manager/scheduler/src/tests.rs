@@ -58,6 +58,8 @@ fn task(service: &ServiceId) -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        job_orders: Default::default(),
+        freeze: None,
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,

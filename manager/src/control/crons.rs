@@ -6,7 +6,7 @@ use hoist_proto::spec::{CronSpec, Queue, QueueCaller, RecurringJob};
 use hoist_store::Tx;
 
 use super::{ControlApi, ControlError, jobs::restrict};
-use crate::jobs::{can_see, check, is_admin, owner, queue, read_schedule};
+use crate::jobs::{can_see, check, holds, is_admin, owner, queue, read_schedule};
 
 impl ControlApi {
     /// Adds a job that runs on a schedule; returns its name.
@@ -16,6 +16,7 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn add_cron(&self, caller: QueueCaller, mut spec: CronSpec) -> Result<String, ControlError> {
         self.inner.store.view(|tables| restrict(tables, &caller, &mut spec.request))?;
+        self.identify_beneficiary(&caller, &spec.request).await?;
         if spec.request.spec.session.is_some() {
             return Err(ControlError::invalid("a session cannot have a schedule"));
         }
@@ -42,6 +43,7 @@ impl ControlApi {
                     user,
                     uid: caller.uid,
                     paused: false,
+                    paused_by_admin: false,
                     created: now,
                     next: schedule.after(now, &zone),
                     last: None,
@@ -73,7 +75,14 @@ impl ControlApi {
     /// Pauses or resumes a scheduled job. Runs that were missed during a pause are skipped.
     #[hoist_toolbox::boxed]
     pub async fn pause_cron(&self, caller: QueueCaller, name: &str, paused: bool) -> Result<(), ControlError> {
-        self.change_cron(caller, name, |tx, queue, name, cron| {
+        self.change_cron(caller.clone(), name, |tx, queue, name, cron| {
+            if !paused && cron.paused_by_admin && !is_admin(tx, &caller) {
+                return Err(ControlError::Forbidden(format!(
+                    "cannot resume cron {name}: an admin has paused it, and only an admin can resume it"
+                )));
+            }
+
+            let paused_by_admin = paused && (cron.paused_by_admin || holds::binds_owner(tx, &caller, &cron.user));
             let now = tx.now();
             let next = match read_schedule(&cron.spec.schedule, &cron.spec.zone) {
                 Ok((schedule, zone)) if !paused => schedule.after(now, &zone),
@@ -82,6 +91,7 @@ impl ControlApi {
             tx.modify::<Queue>(&queue.id, |queue| {
                 if let Some(cron) = queue.crons.get_mut(name) {
                     (cron.paused, cron.next) = (paused, next);
+                    cron.paused_by_admin = paused_by_admin;
                 }
             })?;
             Ok(())

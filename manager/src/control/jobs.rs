@@ -1,26 +1,34 @@
 //! Jobs: submitting, listing, changing, holding, cancelling and requeueing them; and the queue's rules.
 
+mod attend;
+mod budgets;
+mod callers;
 mod confine;
+mod holds;
 mod nested;
 mod nodes;
+mod public;
 mod rights;
+mod suspend;
+mod update;
 
 use std::sync::Arc;
 
 use hoist_proto::id::JobId;
 use hoist_proto::spec::{
-    DeviceUsageTotals, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, Queue,
-    QueueCaller, QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
+    DeviceUsageTotals, FileContent, Job, JobPhase, JobRequest, JobSpec, JobStartProgress, JobState, Queue, QueueCaller,
+    QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
 };
 use hoist_store::{Tables, Tx, WatchWakeup};
 
+pub use callers::CallerRecording;
 pub(super) use rights::restrict;
 
 use super::{ControlApi, ControlError, query};
 use crate::{
     jobs::{
-        JOB, JobRequestError, accept, can_see, check, check_priority, check_rules, check_rules_are_supported,
-        device_model, end, is_admin, queue, remove, requeue_ended, submit, usage_of,
+        JOB, JobRequestError, accept, can_see, check_rules, check_rules_are_supported, device_model, end,
+        holds::HoldChange, is_admin, queue, remove, requeue_ended, submit, usage_of,
     },
     tasks::node_name,
 };
@@ -48,6 +56,7 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn submit(&self, caller: QueueCaller, mut request: JobRequest) -> Result<SubmittedJob, ControlError> {
         self.inner.store.view(|tables| restrict(tables, &caller, &mut request))?;
+        self.identify_beneficiary(&caller, &request).await?;
         self.inner.store.update(|tx| submit(tx, &caller, &request)).await.map_err(ControlError::from)
     }
 
@@ -58,6 +67,7 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn check_job(&self, caller: QueueCaller, mut request: JobRequest) -> Result<(), ControlError> {
         self.inner.store.view(|tables| restrict(tables, &caller, &mut request))?;
+        self.identify_beneficiary(&caller, &request).await?;
         self.inner.store.update(|tx| accept(tx, &caller, &request).map(drop)).await.map_err(ControlError::from)
     }
 
@@ -132,79 +142,12 @@ impl ControlApi {
         .await
     }
 
-    /// Changes the requests of jobs. For a running job only the time limit can be changed, and only an admin can extend
-    /// it, because other jobs are planned around its end time.
-    ///
-    /// # Errors
-    /// A change that could not have been submitted is refused, and then no job changes.
-    #[hoist_toolbox::boxed]
-    pub async fn update_jobs(
-        &self,
-        caller: QueueCaller,
-        name: &str,
-        change: JobChange,
-    ) -> Result<Vec<String>, ControlError> {
-        let time_alone = JobChange { time_limit: change.time_limit, ..JobChange::default() } == change;
-        self.inner
-            .store
-            .update(|tx| {
-                let mut jobs = find_own(tx, &caller, name)?;
-                let first = jobs.first().cloned();
-                // In an array, skip the jobs that can no longer be changed.
-                jobs.retain(|job| match job.status.state {
-                    JobState::Pending => true,
-                    JobState::Running => time_alone,
-                    _ => false,
-                });
-                if let Some(job) = first.filter(|_| jobs.is_empty()) {
-                    let why = match job.status.state {
-                        JobState::Running => "is running: only its time limit can be changed",
-                        _ => "has ended: to run it again unchanged, use hoist job requeue",
-                    };
-                    return Err(ControlError::Conflict(format!("job {} {why}", job.label())));
-                }
-                // All jobs of an array have the same spec: check it once.
-                let mut last: Option<(Arc<JobSpec>, Arc<JobSpec>)> = None;
-                for job in &jobs {
-                    let runs = job.status.state == JobState::Running;
-                    let spec = match &last {
-                        Some((before, after)) if *before == job.spec => after.clone(),
-                        _ => {
-                            let mut spec = JobSpec::clone(&job.spec);
-                            change.apply(&mut spec);
-                            check(tx, &mut spec, &job.user)?;
-                            check_priority(tx, &caller, &spec)?;
-                            let spec = Arc::new(spec);
-                            last = Some((job.spec.clone(), spec.clone()));
-                            spec
-                        }
-                    };
-                    let longer =
-                        job.spec.time_limit.is_some_and(|before| spec.time_limit.is_none_or(|now| now > before));
-                    if runs && longer && !is_admin(tx, &caller) {
-                        return Err(ControlError::Forbidden(format!(
-                            "job {} is running, and other jobs are planned around its end: only an admin can give it more time",
-                            job.label()
-                        )));
-                    }
-                    tx.modify::<Job>(&job.id, |job| job.spec = spec)?;
-                }
-                Ok(jobs.iter().map(|job| job.label()).collect())
-            })
-            .await
-    }
-
     /// Holds waiting jobs, or releases them.
     #[hoist_toolbox::boxed]
     pub async fn hold_jobs(&self, caller: QueueCaller, name: &str, held: bool) -> Result<Vec<String>, ControlError> {
-        self.change_jobs(caller, name, |tx, job| {
-            if job.status.state != JobState::Pending || job.status.held == held {
-                return Ok(false);
-            }
-            tx.modify::<Job>(&job.id, |job| job.status.held = held)?;
-            Ok(true)
-        })
-        .await
+        let change = if held { HoldChange::Hold } else { HoldChange::Release };
+        self.change_jobs(caller.clone(), name, |tx, job| Ok(crate::jobs::holds::change(tx, &caller, job, change)?))
+            .await
     }
 
     /// Stops running jobs and puts them back in the queue; jobs that have ended run once more.
@@ -335,6 +278,14 @@ impl ControlApi {
                 if !is_admin(tx, &caller) {
                     return Err(ControlError::Forbidden("only an admin can change the queue's rules".into()));
                 }
+                if caller.run_as.is_some()
+                    && let Some(name) = crate::jobs::health::changed_scripts(&queue(tx)?.spec, &spec)
+                {
+                    return Err(ControlError::Forbidden(format!(
+                        "partition {name}: only root can change a prolog, epilog or health_check, their times, and the \
+                         name and constraints of their partition, because they run as root"
+                    )));
+                }
                 check_rules_are_supported(tx, &spec)?;
                 let id = queue(tx)?.id;
                 tx.modify::<Queue>(&id, |queue| queue.spec = spec.clone())?;
@@ -359,6 +310,7 @@ impl ControlApi {
                     device_millis: used.device_millis,
                     cpu_millis: used.cpu_millis,
                     model: device_model(tables, job),
+                    exempt_millis: crate::jobs::exempt_millis(tables, job, now),
                     wait_millis: 0,
                     used: DeviceUsageTotals::default(),
                 });
@@ -389,8 +341,8 @@ impl ControlApi {
     }
 }
 
-/// Returns a job as callers see it: with its nodes' names and the reason of a slow start, but without the image's
-/// credentials, which are only for its nodes.
+/// Returns a job as callers see it: with the names of its partition and nodes and the reason of a slow start, but
+/// without the image's credentials, which are only for its nodes.
 pub(super) fn shown(tables: &Tables, job: &Job) -> Job {
     shown_like(tables, job, &mut None)
 }
@@ -398,9 +350,14 @@ pub(super) fn shown(tables: &Tables, job: &Job) -> Job {
 /// Does the same as [`shown`]. Jobs of an array share one spec, and `last` lets their copies share one too.
 fn shown_like(tables: &Tables, job: &Job, last: &mut Option<(Arc<JobSpec>, Arc<JobSpec>)>) -> Job {
     let mut job = job.clone();
-    if job.spec.registry_auth.is_some() || !job.spec.container.files.is_empty() {
+    let default_partition =
+        tables.queue().and_then(|queue| queue.spec.partition(None)).map(|partition| &partition.name);
+    let partition = job.spec.partition.as_ref().or(default_partition).cloned();
+
+    if partition != job.spec.partition || job.spec.registry_auth.is_some() || !job.spec.container.files.is_empty() {
         let same = last.as_ref().filter(|(before, _)| Arc::ptr_eq(before, &job.spec));
-        let spec = same.map_or_else(|| Arc::new(without_contents(&job.spec)), |(_, after)| after.clone());
+        let spec = same
+            .map_or_else(|| Arc::new(JobSpec { partition, ..without_contents(&job.spec) }), |(_, after)| after.clone());
         *last = Some((std::mem::replace(&mut job.spec, spec.clone()), spec));
     }
     for node in &job.status.nodes {
@@ -411,9 +368,13 @@ fn shown_like(tables: &Tables, job: &Job, last: &mut Option<(Arc<JobSpec>, Arc<J
     }
     if job.status.state == JobState::Running && job.status.reason.is_empty() {
         let mut tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
-        if tasks.any(|task| task.status.state < TaskState::Ready) {
-            job.status.reason = "starting: nodes without its image are fetching it".into();
-        }
+        let reason = tasks.find_map(|task| match task.status.job_phase() {
+            Some(JobPhase::Prolog) => Some("starting: the prolog is running"),
+            Some(JobPhase::Waiting(_)) => Some("starting: its nodes are being checked"),
+            Some(JobPhase::Epilog) => Some("ending: the epilog is running"),
+            _ => (task.status.state < TaskState::Ready).then_some("starting: nodes without its image are fetching it"),
+        });
+        job.status.reason = reason.unwrap_or_default().into();
     }
     job
 }

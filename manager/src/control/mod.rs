@@ -27,6 +27,7 @@ mod maintenance;
 mod mover;
 mod moves;
 mod networks;
+mod node_health;
 mod nodes;
 mod notifications;
 mod operations;
@@ -49,6 +50,8 @@ pub use error::ControlError;
 pub use files::{FileChange, StoredFile};
 pub use image_keeper::CopyShortage;
 pub use image_queries::ImageInUse;
+pub use jobs::CallerRecording;
+pub use node_health::NodeHealthRules;
 pub use sessions::{SessionStep, StartingSession};
 
 pub use limits::MAX_CLUSTER_TASKS;
@@ -57,6 +60,7 @@ pub use services::{RegistryAuthFrom, ServiceChange};
 pub use crate::{
     images::{FoundContainer, ImageSource, NoImages, RequiredImage, VolumeSource},
     jobs::MAX_TASKS_PER_JOB,
+    users::{UserDirectory, UserLookupError, UserLookupResult},
 };
 
 pub use crate::{

@@ -4,20 +4,22 @@
 //! only after it has a copy of the last one's files, and the last one is removed in the same transaction. So at any
 //! time the job names a container that has all files.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::{JobId, ServiceId},
+    protocol::Protocol,
     spec::{
-        Job, JobState, Node, QueueCaller, Service, ServiceLifecycle, Session, SessionFiles, SessionSpec, SessionState,
-        Task, TaskImage, TaskState,
+        Job, JobSpec, JobState, Node, Queue, QueueCaller, Service, ServiceLifecycle, Session, SessionChange,
+        SessionFiles, SessionSpec, SessionState, Task, TaskImage, TaskState,
     },
 };
 use hoist_store::{Tables, Tx};
+use hoist_toolbox::{hex, json, random};
 
 use super::{ControlApi, ControlError, jobs::shown};
 use crate::{
-    jobs::{self, can_see, is_admin, sessions},
+    jobs::{self, can_see, is_admin, session_change, sessions},
     tasks::{node_name, saturating_add_time},
 };
 
@@ -80,10 +82,7 @@ impl ControlApi {
                 }
                 // The rules may have changed since it was created.
                 let mut spec = (*job.spec).clone();
-                let partition = tx.queue().and_then(|queue| queue.spec.partition(spec.partition.as_deref()));
-                if let Some(hours) = partition.and_then(|partition| partition.max_time_hours) {
-                    spec.time_limit = spec.time_limit.min(Some(hours.duration()));
-                }
+                sessions::fit_time_limit(tx, &mut spec);
                 jobs::check(tx, &mut spec, &job.user)?;
                 tx.modify::<Job>(&job.id, |job| job.spec = Arc::new(spec))?;
                 jobs::requeue_ended(tx, &job)?;
@@ -92,6 +91,63 @@ impl ControlApi {
             Ok(describe(tx, &*find(tx, caller, name)?))
         };
         self.inner.store.update(start).await
+    }
+
+    /// Changes a session's settings.
+    ///
+    /// # Errors
+    /// Refuses what could not have been submitted. `Conflict` means that the change is valid, but needs a restart.
+    #[hoist_toolbox::boxed]
+    pub async fn update_session(
+        &self,
+        caller: &QueueCaller,
+        name: &str,
+        change: &SessionChange,
+    ) -> Result<Session, ControlError> {
+        let update = |tx: &mut Tx<'_>| {
+            let job = find(tx, caller, name)?;
+            let spec = changed_spec(tx, &job, change)?;
+
+            // Other jobs are planned around its end.
+            let is_longer = job.spec.time_limit.is_some_and(|before| spec.time_limit.is_none_or(|now| now > before));
+            let needs_restart = session_change::needs_restart(change) || is_longer && !is_admin(tx, caller);
+            if needs_restart && job.status.state == JobState::Running {
+                return Err(ControlError::Conflict(format!(
+                    "session {name} is running, and this change needs a new start: stop it first, or use --restart"
+                )));
+            }
+
+            tx.modify::<Job>(&job.id, |job| job.spec = Arc::new(spec))?;
+            Ok(describe(tx, &*find(tx, caller, name)?))
+        };
+        self.inner.store.update(update).await
+    }
+
+    /// Returns the secret behind the host keys that a caller sees. It is the same for all their sessions, so that a name
+    /// can be used again, and tells nothing about that of another user.
+    #[hoist_toolbox::boxed]
+    pub async fn session_host_secret(&self, caller: &QueueCaller, name: &str) -> Result<String, ControlError> {
+        let stored = |tables: &Tables| tables.queue().and_then(|queue| queue.host_key_secret.clone());
+        let create = |tx: &mut Tx<'_>| {
+            let secret = stored(tx).unwrap_or_else(|| hex(&random::<32>()));
+            // An older manager would drop it.
+            if tx.protocol() >= Protocol::SHARED_LAB {
+                let id = jobs::queue(tx)?.id;
+                tx.modify::<Queue>(&id, |queue| queue.host_key_secret = Some(secret.clone()))?;
+            }
+            Ok::<_, ControlError>(secret)
+        };
+
+        let secret = match self.inner.store.view(|tables| find(tables, caller, name).map(|_| stored(tables)))? {
+            Some(secret) => secret,
+            None => self.inner.store.update(create).await?,
+        };
+        Ok(json::digest(&(secret, &caller.user)))
+    }
+
+    /// Returns the idle time after which a session stops.
+    pub fn session_idle_limit(&self, job: &Job) -> Option<Duration> {
+        self.inner.store.view(|tables| sessions::idle_limit(tables, &job.spec, &job.user))
     }
 
     /// Stops a session, which keeps its files.
@@ -230,6 +286,27 @@ impl ControlApi {
     }
 }
 
+/// Returns a session's spec after a change, checked as that of a new one is.
+fn changed_spec(tx: &Tx<'_>, job: &Job, change: &SessionChange) -> Result<JobSpec, ControlError> {
+    let mut spec = JobSpec::clone(&job.spec);
+    session_change::apply(change, &mut spec);
+
+    if change.idle.is_some() {
+        sessions::check_idle(tx, &spec, &job.user)?;
+    }
+    if session_change::needs_restart(change) {
+        if change.time_limit.is_none() {
+            sessions::fit_time_limit(tx, &mut spec);
+        }
+        jobs::check(tx, &mut spec, &job.user)?;
+    } else if change.time_limit.is_some() {
+        // Newer defaults must not change what a running session holds.
+        jobs::check(tx, &mut spec, &job.user)?;
+        spec.each = job.spec.each.clone();
+    }
+    Ok(spec)
+}
+
 fn is_wanted(job: &Job) -> bool {
     job.status.state == JobState::Running && job.status.leaving.is_none()
 }
@@ -243,7 +320,7 @@ fn next_step(tables: &Tables, job: &Arc<Job>) -> Option<SessionStep> {
         job.status.files.as_deref().and_then(|files| Some((tables.nodes().get(&files.node)?.clone(), files.clone())));
     let is_current = |files: &SessionFiles| job.status.service.as_ref() == Some(&files.service);
     match stored {
-        Some((node, files)) if is_wanted(job) && is_current(&files) => {
+        Some((node, files)) if (is_wanted(job) || job.status.stops_at.is_some()) && is_current(&files) => {
             Some(SessionStep::Watch { job: job.clone(), node, files })
         }
         Some((node, files)) if !files.is_measured && sessions::why_files_are_unavailable(tables, job).is_none() => {
@@ -298,7 +375,7 @@ fn describe(tables: &Tables, job: &Job) -> Session {
         expected_start: job.status.expected,
         image: job.spec.container.image.clone(),
         resources: job.spec.each.clone(),
-        idle: job.spec.session.as_ref().and_then(|session| session.idle),
+        idle: sessions::idle_limit(tables, &job.spec, &job.user),
         node: node.or(files.map(|files| &files.node)).map(|node| node_name(tables, node)),
         container: running.filter(|_| state == SessionState::Running).and_then(|task| task.status.container_id.clone()),
         stored_bytes: files.map_or(0, |files| files.bytes),

@@ -33,7 +33,7 @@ type TaskDependencies = BTreeMap<(RecordKind, String), (u64, AnyRecord)>;
 const MAX_CHANGES_PER_MESSAGE: usize = 32;
 
 /// A task's fingerprint: the parts of its record that an agent acts on and that can change.
-type TaskFingerprint = u32;
+type TaskFingerprint = u64;
 
 /// The assignments that were last sent to an agent. Only the fingerprint of each task is kept, because the record is
 /// soon outdated and would otherwise stay in memory.
@@ -194,6 +194,8 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        job_orders: Default::default(),
+        freeze: None,
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,
@@ -297,6 +299,10 @@ fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
 pub(super) fn mark(task: &Task) -> TaskFingerprint {
     let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
     TaskFingerprint::from(task.mesh().is_some()) << 25
+        | task.freeze.map_or(0, |freeze| freeze as TaskFingerprint + 1) << 30
+        | TaskFingerprint::from(task.job_orders.signal_round) << 34
+        | TaskFingerprint::from(task.job_orders.stop_cause.is_some()) << 33
+        | TaskFingerprint::from(task.job_orders.admission.is_some()) << 32
         | TaskFingerprint::from(task.has_interim_name) << 24
         | TaskFingerprint::from(task.is_on_trial) << 23
         | TaskFingerprint::from(task.checkpoint_on_stop) << 22

@@ -47,6 +47,11 @@ pub(crate) async fn write(store: &Store, node: &NodeId, updates: Vec<(TaskId, Ta
                 if task.node.as_ref() != Some(node) || back || status == task.status {
                     continue;
                 }
+
+                // In the same write, so that no other job gets the resources that the task gives back.
+                if let Some(fault) = status.node_fault().filter(|_| task.status.node_fault().is_none()) {
+                    crate::jobs::health::set_aside(tx, node, fault)?;
+                }
                 tx.modify::<Task>(&id, |task| task.status = status)?;
             }
             checkpoints::note_readiness(tx)

@@ -1,11 +1,15 @@
 //! Records the resource usage of jobs, by account and day.
 
+use std::{ops::Range, time::Duration};
+
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceUsageTotals, FairShareRecord, Job, Queue, UsageRow},
+    protocol::Protocol,
+    spec::{BudgetPeriod, DeviceUsageTotals, FairShareRecord, Job, JobCharge, JobSpec, Queue, QueueSpec, UsageRow},
 };
 use hoist_queue::{DecayingUsage, Millis};
 use hoist_store::Tables;
+use jiff::{ToSpan, civil::Date, tz::TimeZone};
 
 use super::machines::devices_of;
 
@@ -20,12 +24,62 @@ pub(crate) struct JobResourceUsage {
 pub(crate) fn usage_of(job: &Job, now: Timestamp) -> JobResourceUsage {
     let Some(started) = job.status.started else { return JobResourceUsage::default() };
     let span = millis(job.status.ended.unwrap_or(now)).saturating_sub(millis(started));
-    let tasks = u64::from(job.spec.tasks.max(1));
-    let devices = devices_of(&job.spec.each) * tasks as f64;
+    let charge = charge_of(job);
+
     JobResourceUsage {
-        device_millis: (span as f64 * devices).round() as u64,
-        cpu_millis: span.saturating_mul(job.spec.each.nano_cpus.saturating_mul(tasks)) / 1_000_000_000,
+        device_millis: (span as f64 * charge.all_devices()).round() as u64,
+        cpu_millis: (span as f64 * charge.nano_cpus as f64 / 1e9) as u64,
     }
+}
+
+/// Returns what the latest attempt of a job keeps from others, as [`hoist_queue::JobCost`] found at its start.
+pub(super) fn charge_of(job: &Job) -> JobCharge {
+    job.status.charge.as_deref().cloned().unwrap_or_else(|| requested_charge(&job.spec))
+}
+
+/// Returns the charge of a job that takes exactly what it has requested.
+pub(super) fn requested_charge(spec: &JobSpec) -> JobCharge {
+    let tasks = spec.tasks.max(1);
+
+    JobCharge {
+        devices: devices_of(&spec.each) * f64::from(tasks),
+        nano_cpus: spec.each.nano_cpus.saturating_mul(tasks.into()),
+        memory: spec.each.memory.saturating_mul(tasks.into()),
+        ..JobCharge::default()
+    }
+}
+
+/// Returns the device milliseconds of an attempt that count in the budgets of the period that began at `since`.
+pub(super) fn budgeted_millis(job: &Job, since: Timestamp, now: Timestamp) -> u64 {
+    let Some(started) = job.status.started.filter(|_| job.status.standing.is_regular()) else { return 0 };
+    let span = millis(job.status.ended.unwrap_or(now)).saturating_sub(millis(started.max(since)));
+
+    (span as f64 * charge_of(job).all_devices()).round() as u64
+}
+
+/// Returns the period of the budgets that contains a time.
+pub(super) fn period_around(rules: &QueueSpec, now: Timestamp) -> Range<Timestamp> {
+    let today = TimeZone::UTC.to_datetime(now).date();
+    let (first, length) = match rules.budget_period.unwrap_or_default() {
+        BudgetPeriod::Day => (today, 1.day()),
+        BudgetPeriod::Week => (today.saturating_sub(today.weekday().to_monday_zero_offset().days()), 1.week()),
+        BudgetPeriod::Month => (today.first_of_month(), 1.month()),
+        BudgetPeriod::Quarter => {
+            (today.first_of_month().saturating_sub(((today.month() - 1) % 3).months()), 3.months())
+        }
+        BudgetPeriod::Year => (today.first_of_year(), 1.year()),
+    };
+    let midnight = |day: Date| TimeZone::UTC.to_timestamp(day.into()).unwrap_or(Timestamp::MAX);
+
+    midnight(first)..midnight(first.saturating_add(length))
+}
+
+/// Returns the device milliseconds of an attempt that the current budgets leave out, if there are any.
+pub(crate) fn exempt_millis(tables: &Tables, job: &Job, now: Timestamp) -> Option<u64> {
+    let queue = tables.queue().filter(|_| tables.protocol() >= Protocol::SHARED_LAB)?;
+    let budgeted = budgeted_millis(job, period_around(&queue.spec, now).start, now);
+
+    Some(usage_of(job, now).device_millis.saturating_sub(budgeted)).filter(|exempt| *exempt > 0)
 }
 
 /// Returns the model of the first device of a job's current attempt, or its kind if the model is unknown.
@@ -49,6 +103,7 @@ pub(crate) fn record_attempt(
     queue: &mut Queue,
     job: &Job,
     model: Option<String>,
+    exempt_millis: Option<u64>,
     now: Timestamp,
     measured: DeviceUsageTotals,
     last: bool,
@@ -70,6 +125,7 @@ pub(crate) fn record_attempt(
             row.wait_millis += wait_millis;
             row.device_millis += used.device_millis;
             row.cpu_millis += used.cpu_millis;
+            row.exempt_millis = row.exempt_millis.into_iter().chain(exempt_millis).reduce(u64::saturating_add);
             row.used.add(&measured);
         }
         None => queue.used.push(UsageRow {
@@ -79,6 +135,7 @@ pub(crate) fn record_attempt(
             jobs,
             device_millis: used.device_millis,
             cpu_millis: used.cpu_millis,
+            exempt_millis,
             model,
             wait_millis,
             used: measured,
@@ -100,4 +157,28 @@ pub(crate) fn record_attempt(
 /// Converts a time to milliseconds since the Unix epoch; earlier times become 0.
 pub(crate) fn millis(at: Timestamp) -> Millis {
     u64::try_from(at.as_millisecond()).unwrap_or(0)
+}
+
+pub(super) fn duration_millis(span: Duration) -> Millis {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn budget_periods_follow_the_calendar() {
+        for (period, expected) in [
+            (BudgetPeriod::Day, "2026-12-31 2027-01-01"),
+            (BudgetPeriod::Week, "2026-12-28 2027-01-04"),
+            (BudgetPeriod::Month, "2026-12-01 2027-01-01"),
+            (BudgetPeriod::Quarter, "2026-10-01 2027-01-01"),
+            (BudgetPeriod::Year, "2026-01-01 2027-01-01"),
+        ] {
+            let rules = QueueSpec { budget_period: Some(period), ..QueueSpec::default() };
+            let Range { start, end } = period_around(&rules, "2026-12-31T23:59:59Z".parse().unwrap());
+            assert_eq!(format!("{} {}", start.strftime("%F"), end.strftime("%F")), expected);
+        }
+    }
 }

@@ -4,21 +4,25 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_proto::{
     id::TaskId,
-    spec::{Availability, Job, Node, NodeState, Task},
+    spec::{Availability, Job, Node, NodeState, PartitionSpec, Task},
 };
-use hoist_queue::{NodeCapacity, NodeInventory, ResourceAmount};
+use hoist_queue::{NodeCapacity, NodeGpus, NodeInventory, ResourceAmount};
 use hoist_scheduler::holds_devices;
 use hoist_store::Tables;
 
-use super::machines::{DeviceDemandSet, NodeDeviceTable};
+use super::{
+    machines::{DeviceDemandSet, NodeDeviceTable},
+    quotas::gpu_needs,
+};
 
 /// Returns each node's total resources, and the part that is not used by anything other than jobs.
-pub(super) fn inventory(
+pub(super) fn inventory<'a>(
     tables: &Tables,
     nodes: &[Arc<Node>],
     machines: &NodeDeviceTable,
     wants: &DeviceDemandSet,
     open: &[&Arc<Job>],
+    partitions_of: impl Fn(usize) -> Vec<&'a PartitionSpec>,
 ) -> NodeInventory {
     let allocated: BTreeSet<&TaskId> =
         open.iter().filter_map(|job| Some(&job.status.allocation.as_ref()?.task)).collect();
@@ -43,9 +47,15 @@ pub(super) fn inventory(
             }
         }
         let free = total.minus(&taken);
-        let ready = node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
+        let ready = node.status.state == NodeState::Ready
+            && node.spec.availability == Availability::Active
+            && node.status.fault.is_none();
         let name = node.display_name().to_owned();
-        hoist_queue::Node { name, total, free, ready, machine: machines.machine(place) }
+
+        let partitions = partitions_of(place);
+        let is_reserved = partitions.iter().any(|partition| partition.reserve_for_gpus);
+        let gpus = Arc::new(NodeGpus { devices: machines.gpus(place), needs: gpu_needs(&partitions), is_reserved });
+        hoist_queue::Node { name, total, free, ready, gpus, machine: machines.machine(place) }
     };
     let states = nodes.iter().enumerate().map(state).collect();
     NodeInventory::new(wants.all(), machines.all(), states)

@@ -12,7 +12,7 @@ use hoist_store::{Tables, Tx};
 use super::{
     JobRequestError, QueuePassView, is_admin,
     machines::gpus_on,
-    sessions, site,
+    owners, sessions, site,
     view::{CONSTRAINT_ALTERNATIVE, members},
 };
 use crate::protocol_version;
@@ -51,9 +51,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     }
     devices(spec)?;
     spec.tasks = spec.tasks.max(1);
-    if let Some(queue) = tx.queue() {
-        site::choose_project(&queue.spec, spec, user)?;
-    }
+    site::choose_project(tx, spec, user)?;
     add_gpus_of_whole_nodes(tx, spec);
     resolve_array_jobs(tx, spec);
     let exists = |number: u64| tx.jobs().iter().any(|job| job.number == number);
@@ -63,7 +61,9 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     let mut view = QueuePassView::of(tx, tx.now(), Some(spec));
     let partition = view.partition(spec.partition.as_deref()).map_err(JobRequestError::invalid)?;
     let partition = view.specs[partition].clone();
-    admit(&partition, spec, user)?;
+    admit(tx, &partition, spec, user)?;
+    super::isolation::check_job(tx, &partition, spec)?;
+    super::quotas::check_job(tx, &partition, spec)?;
     site::default_cpus(&partition, spec);
     let most = partition.max_time_hours.map(|hours| hours.duration());
     spec.time_limit = match spec.time_limit {
@@ -209,7 +209,12 @@ fn resolve_array_jobs(tables: &Tables, spec: &mut JobSpec) {
     }
 }
 
-pub(super) fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
+pub(super) fn admit(
+    tables: &Tables,
+    partition: &PartitionSpec,
+    spec: &JobSpec,
+    user: &str,
+) -> Result<(), JobRequestError> {
     if site::has_node_files(&spec.container) && !partition.node_files {
         return Err(JobRequestError::Forbidden(format!(
             "partition {} does not run jobs on the node's own files: name an image, or ask an admin to set node_files: true",
@@ -217,7 +222,7 @@ pub(super) fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Re
         )));
     }
     let open = partition.users.is_empty() && partition.projects.is_empty();
-    let listed = partition.users.iter().any(|known| known == user)
+    let listed = owners::is_named(tables, &partition.users, user)
         || spec.project.as_ref().is_some_and(|project| partition.projects.contains(project));
     if open || listed {
         return Ok(());
@@ -234,7 +239,7 @@ pub(super) fn constraints(texts: &[String]) -> Result<(), JobRequestError> {
 
 /// Refuses a priority above the maximum that the rules allow to users who are not admins.
 pub(crate) fn check_priority(tables: &Tables, caller: &QueueCaller, spec: &JobSpec) -> Result<(), JobRequestError> {
-    let most = tables.queue().and_then(|queue| queue.spec.user(&caller.user).max_priority.or(queue.spec.max_priority));
+    let most = owners::max_priority(tables, &caller.user);
     match most.filter(|most| spec.priority > *most && !is_admin(tables, caller)) {
         Some(most) => Err(JobRequestError::Forbidden(format!(
             "only an admin can set priority {}; the maximum for others is {most}",

@@ -1,37 +1,99 @@
 //! Ends jobs, and puts them back into the queue.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
-    spec::{ClusterNetwork, DeviceUsageTotals, Job, JobState, JobStatus, Queue, Service, ServiceLifecycle},
+    protocol::Protocol,
+    spec::{
+        ClusterNetwork, DeviceUsageTotals, EndCause, Job, JobState, JobStatus, Queue, Service, ServiceLifecycle,
+        StopCause, Task,
+    },
 };
-use hoist_store::{StoreError, Tx};
+use hoist_store::{StoreError, Tables, Tx};
 
 use super::{JOB, account, checkpoint};
+
+/// The longest grace period of a job on loan. It gets that twice, as its notice and to stop.
+const MAX_GRACE_ON_LOAN: Duration = Duration::from_secs(150);
+
+/// The longest grace period of a job with a budget, which has not reserved that time.
+const MAX_GRACE_WITH_BUDGET: Duration = Duration::from_secs(15 * 60);
 
 /// Stops a job's containers; once they have stopped, the job's state becomes `into`. A job that is not running changes
 /// at once.
 pub(crate) fn end(tx: &mut Tx<'_>, job: &Arc<Job>, into: JobState, reason: String) -> Result<(), StoreError> {
     let now = tx.now();
     if job.status.state != JobState::Running {
+        tx.modify::<Job>(&job.id, |job| job.status.end_cause = None)?;
         return close(tx, job, into, reason, None, now);
     }
-    if let Some(service) = job.status.service.clone().filter(|id| tx.services().get(id).is_some()) {
-        tx.modify::<Service>(&service, |service| {
-            service.spec.lifecycle = ServiceLifecycle::Stopped;
-            service.spec.stop_timeout = job.spec.grace;
-        })?;
+
+    mark_leaving(tx, job, into, None, reason)?;
+    stop_containers(tx, job, into)
+}
+
+/// Records why a running job's attempt is about to end, for the queue and for the job's output.
+pub(crate) fn mark_leaving(
+    tx: &mut Tx<'_>,
+    job: &Job,
+    into: JobState,
+    cause: Option<EndCause>,
+    reason: String,
+) -> Result<(), StoreError> {
+    super::suspension::resume(tx, job)?;
+
+    let stop_cause = match (cause, into) {
+        (Some(EndCause::Preempted), _) => StopCause::Preemption,
+        (Some(EndCause::NodeFailure), _) => StopCause::NodeFailure,
+        (_, JobState::Pending) => StopCause::Requeue,
+        (_, JobState::TimedOut) => StopCause::TimeLimit,
+        _ => StopCause::Other,
+    };
+    for task in live_tasks(tx, job).iter().filter(|task| task.spec.job.as_ref().is_some_and(|job| job.is_script)) {
+        tx.modify::<Task>(&task.id, |task| task.job_orders.stop_cause = Some(stop_cause))?;
     }
-    if into == JobState::Pending && job.spec.checkpoint.is_some() {
-        checkpoint::request_checkpoint(tx, job)?;
-    }
+
+    let cause = cause.filter(|_| tx.protocol() >= Protocol::SHARED_LAB);
     tx.modify::<Job>(&job.id, |job| {
         job.status.leaving = Some(into);
+        job.status.end_cause = cause;
         job.status.reason = reason;
         job.status.wait_cause = None;
     })
+}
+
+/// Stops the containers of a job that is leaving.
+pub(crate) fn stop_containers(tx: &mut Tx<'_>, job: &Job, into: JobState) -> Result<(), StoreError> {
+    if let Some(service) = job.status.service.clone().filter(|id| tx.services().get(id).is_some()) {
+        let grace = grace(tx, job);
+        tx.modify::<Service>(&service, |service| {
+            service.spec.lifecycle = ServiceLifecycle::Stopped;
+            service.spec.stop_timeout = grace;
+        })?;
+    }
+
+    if into == JobState::Pending && job.spec.checkpoint.is_some() {
+        checkpoint::request_checkpoint(tx, job)?;
+    }
+    tx.modify::<Job>(&job.id, |job| job.status.stops_at = None)
+}
+
+/// Returns the time that a job's containers have to stop; `None` leaves it to them.
+pub(super) fn grace(tables: &Tables, job: &Job) -> Option<Duration> {
+    let most = match job.status.standing.is_regular() {
+        false => MAX_GRACE_ON_LOAN,
+        true if super::quotas::has_budget(tables, job) => MAX_GRACE_WITH_BUDGET,
+        true => return job.spec.grace,
+    };
+
+    job.spec.grace.or(job.spec.container.stop_grace_period).map(|grace| grace.min(most))
+}
+
+pub(super) fn live_tasks(tables: &Tables, job: &Job) -> Vec<Arc<Task>> {
+    let tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
+    tasks.filter(|task| !task.status.state.is_final()).cloned().collect()
 }
 
 /// The result of an attempt.
@@ -78,6 +140,7 @@ pub(crate) fn close_with_usage(
         job.status.ended = Some(now);
         job.status.expected = None;
         job.status.leaving = None;
+        job.status.stops_at = None;
         job.status.allocation = None;
     })
 }
@@ -92,7 +155,8 @@ pub(crate) fn count(
 ) -> Result<(), StoreError> {
     let Some(queue) = tx.queue().map(|queue| queue.id.clone()) else { return Ok(()) };
     let model = account::device_model(tx, job);
-    tx.modify::<Queue>(&queue, |queue| account::record_attempt(queue, job, model, now, used, last))
+    let exempt = account::exempt_millis(tx, job, now);
+    tx.modify::<Queue>(&queue, |queue| account::record_attempt(queue, job, model, exempt, now, used, last))
 }
 
 /// Removes the containers and the network of a job's last attempt. A container with a session's files is only stopped.
@@ -127,11 +191,28 @@ pub(crate) fn remove(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
 
 /// Puts a job that has ended back into the queue.
 pub(crate) fn requeue_ended(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
+    super::history::record(tx, &job.id, job.status.state, job.status.exit_code)?;
     drop_service(tx, job)?;
     let now = tx.now();
     tx.modify::<Job>(&job.id, |job| {
         let (attempts, files) = (job.status.attempts, job.status.files.take());
-        job.status = JobStatus { attempts, files, reason: "requeued".into(), ..JobStatus::default() };
+        let held_by_admin = job.status.held_by_admin;
+        let earlier = std::mem::take(&mut job.status.earlier);
+        job.status = JobStatus {
+            earlier,
+            attempts,
+            files,
+            held: held_by_admin,
+            held_by_admin,
+            reason: "requeued".into(),
+            ..JobStatus::default()
+        };
+        if job.spec.batch.as_ref().is_some_and(|batch| batch.attended) {
+            // Its `srun` has exited, so it now runs like a script.
+            let spec = Arc::make_mut(&mut job.spec);
+            spec.container.open_stdin &= spec.container.tty;
+            spec.batch.iter_mut().for_each(|batch| batch.attended = false);
+        }
         if job.spec.session.is_some() {
             // The time in which it was stopped does not count as waiting.
             Arc::make_mut(&mut job.spec).begin = Some(now);

@@ -19,6 +19,7 @@ pub(crate) fn likely_nodes(tables: &Tables, job: &Job) -> Vec<Node> {
     let is_usable = |node: &&Arc<Node>| {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active
+            && node.status.fault.is_none()
             && (!needs_devices || !node.description.devices.is_empty())
     };
     let usable: Vec<Arc<Node>> = tables.nodes().iter().filter(is_usable).cloned().collect();

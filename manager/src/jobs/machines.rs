@@ -69,17 +69,24 @@ pub(crate) fn devices_of(each: &JobResources) -> f64 {
     each.all_requests().iter().map(want).map(|want| f64::from(want.count) * want.weight).sum()
 }
 
+/// Returns the indices of a node's GPUs, in groups that one request can get.
+fn gpu_groups(kinds: &[DeviceKind], stand_ins: GpuFallbacks) -> Vec<Vec<usize>> {
+    let all = DeviceRequest { count: Some(-1), capabilities: vec![vec!["gpu".into()]], ..DeviceRequest::default() };
+    let first_of = |kind: usize| kinds[..kind].iter().map(|kind| kind.devices.len()).sum::<usize>();
+    let offer = offer(kinds, &all, stand_ins).unwrap_or_default();
+
+    let groups = offer.alternatives.iter().map(|one| one.parts.iter().filter(|part| !kinds[part.kind].open));
+    groups.map(|parts| parts.map(|part| first_of(part.kind) + part.device).collect()).collect()
+}
+
 /// Returns the number of whole GPUs that one request can get on a node, without those that are set aside.
 pub(super) fn gpus_on(node: &Node) -> u32 {
     let kinds = &node.description.devices;
-    let all = DeviceRequest { count: Some(-1), capabilities: vec![vec!["gpu".into()]], ..DeviceRequest::default() };
-    let devices: Vec<_> = kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one))).collect();
-    let place =
-        |kind: usize, device: usize| kinds[..kind].iter().map(|kind| kind.devices.len()).sum::<usize>() + device;
-    let is_usable = |place: usize| devices.get(place).is_some_and(|(kind, one)| !kind.open && one.set_aside.is_none());
-    let offer = offer(kinds, &all, GpuFallbacks::default()).unwrap_or_default();
-    let usable = |one| DeviceCandidates::of(one, place).parts.iter().filter(|(device, _)| is_usable(*device)).count();
-    u32::try_from(offer.alternatives.iter().map(usable).max().unwrap_or(0)).unwrap_or(u32::MAX)
+    let devices: Vec<_> = kinds.iter().flat_map(|kind| &kind.devices).collect();
+    let usable = |group: Vec<usize>| group.into_iter().filter(|gpu| devices[*gpu].set_aside.is_none()).count();
+
+    let most = gpu_groups(kinds, GpuFallbacks::default()).into_iter().map(usable).max();
+    u32::try_from(most.unwrap_or(0)).unwrap_or(u32::MAX)
 }
 
 /// The properties of a node's devices that matter to requests; names are left out if no request uses them.
@@ -104,6 +111,8 @@ type DeviceSignature<'a> = (u32, &'a str, Option<u64>, [&'a str; 3], Vec<&'a str
 #[derive(Debug, Default)]
 pub(crate) struct NodeDeviceTable {
     machines: Vec<NodeDevices>,
+    /// For each machine: the indices of its GPUs.
+    gpus: Vec<BTreeSet<usize>>,
     /// For each node: the index of its machine.
     of: Vec<usize>,
     /// For each node: the index of each device, by kind and name.
@@ -121,6 +130,7 @@ impl NodeDeviceTable {
             let kinds = &node.description.devices;
             let machine = *known.entry(looks(kinds, wants.named)).or_insert_with(|| {
                 machines.machines.push(machine(kinds, wants, stand_ins));
+                machines.gpus.push(gpu_groups(kinds, stand_ins).into_iter().flatten().collect());
                 machines.machines.len() - 1
             });
             machines.of.push(machine);
@@ -139,6 +149,11 @@ impl NodeDeviceTable {
 
     pub(crate) fn machine(&self, node: usize) -> usize {
         self.of.get(node).copied().unwrap_or(0)
+    }
+
+    /// Returns the indices of a node's GPUs.
+    pub(crate) fn gpus(&self, node: usize) -> Vec<usize> {
+        self.gpus.get(self.machine(node)).into_iter().flatten().copied().collect()
     }
 
     /// Returns whether no node has a device that could meet this request.

@@ -13,7 +13,7 @@ use hoist_proto::{
 use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
+use super::{JobRequestError, QueuePassView, check, owners, site, submit::next_numbers};
 use crate::{
     placement::{AffinityResolver, NodeAffinity},
     protocol_version,
@@ -42,16 +42,21 @@ pub(crate) fn check_service(
     if check::devices(&mut spec).is_err() {
         return Err(refuse("a replica needs a number of devices instead of all, as in gpus: [{count: 1}]"));
     }
+
+    // The user's groups are only looked up before a replica starts, which then waits if they do not admit it.
+    let depends_on_groups = settings.user.is_some() && owners::rules_name_groups(tx);
     if let Some(rules) = tx.queue().map(|queue| &queue.spec) {
         let is_known = spec.project.as_ref().is_none_or(|project| rules.projects.contains_key(project));
         // Root may charge any project that exists.
-        if settings.user.is_some() || !is_known {
-            site::choose_project(rules, &mut spec, &user).map_err(|error| refuse(&error.to_string()))?;
+        if settings.user.is_some() && !depends_on_groups || !is_known {
+            site::choose_project(tx, &mut spec, &user).map_err(|error| refuse(&error.to_string()))?;
         }
     }
     let mut view = QueuePassView::of(tx, tx.now(), Some(&spec));
     let partition = view.partition(spec.partition.as_deref()).map_err(|why| refuse(&why))?;
-    check::admit(&view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;
+    if !depends_on_groups {
+        check::admit(tx, &view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;
+    }
     view.why_unsatisfiable(tx, &spec, &user).map_or(Ok(()), |never| Err(refuse(&never.reason)))
 }
 
@@ -77,9 +82,9 @@ fn request(tables: &Tables, task: &TaskSpec) -> (String, JobSpec) {
         registry_auth: task.registry_auth.clone(),
         ..JobSpec::default()
     };
-    if let Some((rules, user)) = rules.zip(settings.user.as_ref()) {
-        // This adds the user's default project. Membership was checked when the service was written.
-        let _ = site::choose_project(rules, &mut spec, user);
+    if let Some(user) = &settings.user {
+        // This adds the user's default project. Membership is checked before each start.
+        let _ = site::choose_project(tables, &mut spec, user);
     }
     (settings.user.unwrap_or_else(|| DEFAULT_USER.to_owned()), spec)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hoist_proto::{
     protocol::Protocol,
     spec::{AccountSpec, QueueSpec},
-    unit::parse_bytes,
+    unit::{parse_bytes, parse_duration},
 };
 use hoist_store::Tables;
 
@@ -20,6 +20,8 @@ pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), JobRequestError> {
         }
         constraints(&partition.constraints)?;
         site::check_partition(partition)
+            .and_then(|()| super::health::check_partition(partition))
+            .and_then(|()| super::isolation::check_partition(partition))
             .map_err(|why| JobRequestError::invalid(format!("partition {}: {why}", partition.name)))?;
         if partition.min_run_minutes.is_some() && !partition.preempt {
             return Err(JobRequestError::invalid(format!(
@@ -46,6 +48,7 @@ pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), JobRequestError> {
             return Err(JobRequestError::invalid(format!("reservation {:?} ends before it begins", reservation.name)));
         }
     }
+    super::quotas::check_rules(spec).map_err(JobRequestError::invalid)?;
     check_accounts(spec).map_err(JobRequestError::invalid)
 }
 
@@ -55,17 +58,28 @@ fn check_accounts(spec: &QueueSpec) -> Result<(), String> {
         if user.members.is_some() {
             return Err(format!("user {name}: only projects have members"));
         }
+        if let Some(time) = &user.session_idle
+            && parse_duration(time).unwrap_or_default().is_zero()
+        {
+            return Err(format!("user {name}: invalid session_idle {time:?}: expected a duration such as 4h"));
+        }
         if let Some(size) = user.session_files.as_ref().filter(|size| parse_bytes(size).is_err()) {
             return Err(format!("user {name}: invalid session_files {size:?}: expected a size such as 50g"));
         }
-        let is_refused = |project: &&String| !spec.project(project).admits(name);
+        // Who is in a group only shows when they submit a job.
+        let has_group = |project: &str| {
+            spec.project(project).members.iter().flatten().chain([name]).any(|name| name.starts_with('@'))
+        };
+        let is_refused = |project: &&String| !spec.project(project).admits(name) && !has_group(project);
         if let Some(project) = user.project.as_ref().filter(is_refused) {
             return Err(format!("user {name} is not a member of their default project {project}"));
         }
     }
     for (name, project) in &spec.projects {
         if project.project.is_some() || project.max_priority.is_some() || limits_sessions(project) {
-            return Err(format!("project {name}: only users have project, max_priority, sessions and session_files"));
+            return Err(format!(
+                "project {name}: only users have project, max_priority, sessions, session_files and session_idle"
+            ));
         }
         if name == QueueSpec::EVERYONE && project.members.is_some() {
             return Err(format!("project {name:?} has the defaults of all projects, and cannot have members"));
@@ -75,7 +89,7 @@ fn check_accounts(spec: &QueueSpec) -> Result<(), String> {
 }
 
 fn limits_sessions(account: &AccountSpec) -> bool {
-    account.sessions.is_some() || account.session_files.is_some()
+    account.sessions.is_some() || account.session_files.is_some() || account.session_idle.is_some()
 }
 
 /// Refuses rules that some of the managers would not understand.
@@ -83,6 +97,7 @@ pub(crate) fn check_rules_are_supported(tables: &Tables, spec: &QueueSpec) -> Re
     let has_defaults = spec.partitions.iter().any(site::has_site_settings);
     let has_members = spec.projects.values().any(|project| project.members.is_some());
     let has_user_settings = spec.users.values().any(|user| user.project.is_some() || user.max_priority.is_some());
+    let mut accounts = spec.users.values().chain(spec.projects.values());
     let features = [
         (spec.workers, Protocol::QUEUE_ACCESS_RULES, "workers: true"),
         (spec.max_priority.is_some(), Protocol::QUEUE_ACCESS_RULES, "max_priority"),
@@ -95,6 +110,32 @@ pub(crate) fn check_rules_are_supported(tables: &Tables, spec: &QueueSpec) -> Re
         (has_user_settings, Protocol::LAB_RULES, "a user's project or max_priority"),
         (spec.users.values().any(limits_sessions), Protocol::SESSIONS, "a limit for sessions"),
         (spec.partitions.iter().any(|one| one.min_run_minutes.is_some()), Protocol::SESSIONS, "min_run_minutes"),
+        (spec.partitions.iter().any(|one| one.rank_variables), Protocol::SHARED_LAB, "rank_variables"),
+        (spec.users.values().any(|user| user.session_idle.is_some()), Protocol::SHARED_LAB, "session_idle"),
+        (spec.groups().next().is_some(), Protocol::SHARED_LAB, "a rule for an @group"),
+        (spec.public_queue, Protocol::SHARED_LAB, "public_queue: true"),
+        (
+            spec.partitions.iter().any(super::isolation::has_scratch_settings),
+            Protocol::SHARED_LAB,
+            "a rule for scratch space",
+        ),
+        (spec.budget_period.is_some(), Protocol::SHARED_LAB, "budget_period"),
+        (
+            accounts.any(|one| one.cpus.is_some() || one.memory.is_some()),
+            Protocol::SHARED_LAB,
+            "a quota of CPUs or memory",
+        ),
+        (spec.partitions.iter().any(|one| one.reserve_for_gpus), Protocol::SHARED_LAB, "reserve_for_gpus"),
+        (spec.partitions.iter().any(|one| one.priority.is_some()), Protocol::SHARED_LAB, "a partition's priority"),
+        (spec.partitions.iter().any(|one| one.preemptible.is_some()), Protocol::SHARED_LAB, "preemptible"),
+        (spec.partitions.iter().any(|one| one.quota.is_some()), Protocol::SHARED_LAB, "a partition's quota"),
+        (spec.partitions.iter().any(|one| one.user_quota.is_some()), Protocol::SHARED_LAB, "user_quota"),
+        (
+            spec.partitions.iter().any(super::health::has_scripts),
+            Protocol::SHARED_LAB,
+            "a prolog, epilog or health_check",
+        ),
+        (spec.partitions.iter().any(|one| one.skip_directory_checks), Protocol::SHARED_LAB, "skip_directory_checks"),
         (spec.has_fractional_times(), Protocol::FRACTIONAL_TIMES, "a fraction of an hour or a minute"),
     ];
     for (_, needed, what) in features.into_iter().filter(|(is_used, ..)| *is_used) {

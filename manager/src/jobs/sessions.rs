@@ -1,19 +1,19 @@
 //! The rules for interactive sessions, and where their files are.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, RecordMeta, SessionFiles, Task,
-        TaskState,
+        Job, JobRequest, JobSpec, JobState, MountKind, NodeState, QueueCaller, RecordMeta, SessionFiles, SessionSpec,
+        Task, TaskState,
     },
-    unit::{format_bytes_binary, parse_bytes},
+    unit::{format_bytes_binary, format_duration, parse_bytes, parse_duration},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::JobRequestError;
+use super::{JobRequestError, owners::account_of};
 use crate::{
     protocol_version,
     tasks::{may_be_running, node_name},
@@ -66,12 +66,16 @@ pub(super) fn admit(tables: &Tables, caller: &QueueCaller, request: &JobRequest)
         ));
     }
     let (user, name) = (&caller.user, &request.spec.name);
+    // The default is not refused, but shortened.
+    if chosen_idle(&request.spec) != Some(SessionSpec::DEFAULT_IDLE) {
+        check_idle(tables, &request.spec, user)?;
+    }
     if of_user(tables, user).any(|job| job.spec.name == *name) {
         return Err(JobRequestError::Precondition(format!(
             "session {name} already exists: connect with ssh {name}.hoist, or remove it with hoist session rm {name}"
         )));
     }
-    let most = tables.queue().and_then(|queue| queue.spec.user(user).sessions).unwrap_or(DEFAULT_MAX_SESSIONS);
+    let most = account_of(tables, user).sessions.unwrap_or(DEFAULT_MAX_SESSIONS);
     if of_user(tables, user).count() >= most as usize {
         return Err(JobRequestError::Forbidden(format!(
             "user {user} may have {most} sessions at most, including stopped ones: remove one with hoist session rm"
@@ -83,13 +87,41 @@ pub(super) fn admit(tables: &Tables, caller: &QueueCaller, request: &JobRequest)
     }
 }
 
+/// Refuses an idle time that is longer than the rules allow.
+pub(crate) fn check_idle(tables: &Tables, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
+    match idle_limit(tables, spec, user).filter(|allowed| Some(*allowed) != chosen_idle(spec)).map(format_duration) {
+        Some(most) => Err(JobRequestError::Forbidden(format!(
+            "the sessions of user {user} may be idle for {most} at most: use --idle {most} or less"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the idle time after which a session stops. The rule also holds for sessions that are older than it.
+pub(crate) fn idle_limit(tables: &Tables, spec: &JobSpec, user: &str) -> Option<Duration> {
+    let most = account_of(tables, user).session_idle.and_then(|text| parse_duration(&text).ok());
+    chosen_idle(spec).into_iter().chain(most).min()
+}
+
+fn chosen_idle(spec: &JobSpec) -> Option<Duration> {
+    spec.session.as_ref()?.idle
+}
+
+/// Shortens a time limit that the partition no longer allows, so that the session can still start.
+pub(crate) fn fit_time_limit(tables: &Tables, spec: &mut JobSpec) {
+    let partition = tables.queue().and_then(|queue| queue.spec.partition(spec.partition.as_deref()));
+    if let Some(hours) = partition.and_then(|partition| partition.max_time_hours) {
+        spec.time_limit = spec.time_limit.min(Some(hours.duration()));
+    }
+}
+
 pub(crate) fn of_user<'a>(tables: &'a Tables, user: &'a str) -> impl Iterator<Item = &'a Arc<Job>> {
     tables.jobs().iter().filter(move |job| job.spec.session.is_some() && job.user == user)
 }
 
 /// Returns how many bytes all sessions of a user may keep.
 pub(crate) fn max_stored_bytes(tables: &Tables, user: &str) -> u64 {
-    let size = tables.queue().and_then(|queue| queue.spec.user(user).session_files);
+    let size = account_of(tables, user).session_files;
     size.and_then(|size| parse_bytes(&size).ok()).unwrap_or(DEFAULT_MAX_STORED_BYTES)
 }
 

@@ -4,25 +4,35 @@
 //! follows the job's current partition.
 
 use hoist_proto::{
-    spec::{ContainerSpec, JobLayout, JobSpec, Mount, MountKind, NetworkMode, PartitionSpec, QueueSpec, ScriptNetwork},
+    spec::{ContainerSpec, JobLayout, JobSpec, Mount, MountKind, NetworkMode, PartitionSpec, ScriptNetwork},
     unit::parse_bytes,
 };
+use hoist_store::Tables;
 
-use super::{JobRequestError, machines::devices_of};
+use super::{JobRequestError, machines::devices_of, owners};
 
 const NANOS_PER_CPU: f64 = 1e9;
 /// The least memory with which a container can start.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
 /// Gives a job its user's default project, and refuses projects that the user may not charge.
-pub(super) fn choose_project(rules: &QueueSpec, spec: &mut JobSpec, user: &str) -> Result<(), JobRequestError> {
+pub(super) fn choose_project(tables: &Tables, spec: &mut JobSpec, user: &str) -> Result<(), JobRequestError> {
+    let Some(rules) = tables.queue().map(|queue| &queue.spec) else { return Ok(()) };
+
     let has_members = |name: &&str| rules.projects.get(*name).is_some_and(|project| project.members.is_some());
-    let of_member = || rules.projects_of(user).find(has_members).map(str::to_owned);
-    spec.project = spec.project.take().or(rules.user(user).project).or_else(of_member);
+    let of_member = || owners::projects_of(tables, user).into_iter().find(has_members).map(str::to_owned);
+    spec.project = spec.project.take().or(owners::account_of(tables, user).project).or_else(of_member);
+    check_project(tables, spec, user)
+}
+
+/// Refuses a project that the user may not charge.
+pub(super) fn check_project(tables: &Tables, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
+    let Some(rules) = tables.queue().map(|queue| &queue.spec) else { return Ok(()) };
+
     // Once a project has members, a misspelled name must not avoid its quota.
     let is_closed = rules.projects.values().any(|project| project.members.is_some());
     let Some(project) = spec.project.as_deref().filter(|_| is_closed) else { return Ok(()) };
-    let allowed: Vec<&str> = rules.projects_of(user).collect();
+    let allowed = owners::projects_of(tables, user);
     if allowed.contains(&project) {
         return Ok(());
     }
@@ -46,7 +56,8 @@ pub(super) fn default_memory(partition: &PartitionSpec, spec: &JobSpec) -> Optio
         Some(each) => (gpus, each),
         None => ((spec.each.nano_cpus as f64 / NANOS_PER_CPU).max(1.0), bytes(&partition.memory_per_cpu)?),
     };
-    (spec.each.memory == 0 && shares_nodes(spec)).then(|| ((count * each as f64) as u64).max(MIN_MEMORY_BYTES))
+    (spec.each.memory == 0 && !spec.all_memory && shares_nodes(spec))
+        .then(|| ((count * each as f64) as u64).max(MIN_MEMORY_BYTES))
 }
 
 fn shares_nodes(spec: &JobSpec) -> bool {
@@ -103,7 +114,7 @@ pub(crate) fn set_default_variable(container: &mut ContainerSpec, variable: Stri
     }
 }
 
-fn parse_mount(text: &str) -> Option<Mount> {
+pub(super) fn parse_mount(text: &str) -> Option<Mount> {
     let (paths, read_only) = text.strip_suffix(":ro").map_or((text, false), |paths| (paths, true));
     let paths = paths.strip_suffix(":rw").unwrap_or(paths);
     let (source, target) = paths.split_once(':').unwrap_or((paths, paths));

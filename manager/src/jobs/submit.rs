@@ -59,6 +59,7 @@ pub(crate) fn accept(
     let user = owner(tx, caller, request.user.as_deref())?;
     limits::check(tx, request.spec.tasks, request.array.as_ref())?;
     let mut spec = request.spec.clone();
+    super::attendance::limit_to_protocol(tx, &mut spec);
     check(tx, &mut spec, &user)?;
     check_priority(tx, caller, &spec)?;
     sessions::admit(tx, caller, request)?;
@@ -78,8 +79,7 @@ pub(crate) fn owner(tables: &Tables, caller: &QueueCaller, wanted: Option<&str>)
 
 /// Returns whether the caller is an admin. The programs in an admin's job are not.
 pub(crate) fn is_admin(tables: &Tables, caller: &QueueCaller) -> bool {
-    let is_listed = tables.queue().is_some_and(|queue| queue.spec.admins.contains(&caller.user));
-    caller.job.is_none() && (caller.uid == Some(0) || is_listed)
+    caller.job.is_none() && (caller.uid == Some(0) || super::owners::is_listed_admin(tables, caller))
 }
 
 /// Returns whether the caller may see a user's jobs: non-root users see only their own.
@@ -99,9 +99,11 @@ pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, StoreError> {
         spec: QueueSpec::default(),
         last: 0,
         array_jobs: 0,
+        host_key_secret: None,
         used: Vec::new(),
         fading: Vec::new(),
         crons: Default::default(),
+        owners: Default::default(),
     };
     tx.put(queue.clone())?;
     Ok(queue)

@@ -1,33 +1,34 @@
 //! Builds the input of each pass of the queue from the tables.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+mod held;
+
+use std::{collections::HashMap, sync::Arc};
 
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     protocol::Protocol,
     spec::{
-        AccountSpec, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec,
+        AccountKind, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec,
         JobState, Node, NodeState, PartitionSpec, Queue, QueueSpec, VolumePolicy,
     },
 };
 use hoist_queue::{
-    Account, AccountUsages, ArrayLimit, JobShape, NodeBooking, NodeInventory, NodePlacement, Partition, PassInput,
-    Preemption, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest, WaitingJob,
+    Account, AccountUsages, ArrayLimit, JobShape, NewJob, NodeBooking, NodeInventory, NodePlacement, Partition,
+    PassInput, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest, WaitingJob,
     why_unsatisfiable,
 };
 use hoist_scheduler::why_devices_unsatisfiable;
 use hoist_store::Tables;
 
 use super::{
-    account::{millis, usage_of},
-    attempts, capacity,
+    account::{duration_millis, millis, usage_of},
+    attempts,
+    budget::Spending,
+    capacity,
     depend::{DependencyStatus, JobStateIndex},
     machines::{DeviceDemandSet, NodeDeviceTable},
-    replicas, sessions, site,
+    owners, quotas, replicas, sessions, site,
 };
 use crate::tasks::{node_name, unreachable_hint};
 use crate::{
@@ -65,6 +66,7 @@ pub(crate) struct QueuePassView {
     open: Vec<(JobLabel, Arc<Job>)>,
     usages: AccountUsages,
     quotas: Quotas,
+    spending: Spending,
     bookings: Vec<NodeBooking>,
     policy: QueuePolicy,
     queue: Option<Arc<Queue>>,
@@ -81,7 +83,8 @@ impl QueuePassView {
         if specs.is_empty() {
             specs.push(default_partition());
         }
-        let partitions = specs.iter().map(|spec| (partition(spec), members(&nodes, &spec.constraints))).collect();
+        let partitions: Vec<_> =
+            specs.iter().map(|spec| (quotas::partition(spec), members(&nodes, &spec.constraints))).collect();
         let mut open: Vec<&Arc<Job>> = tables.open_jobs().collect();
         // Jobs that were submitted at the same time are ordered by number.
         open.sort_by_cached_key(|job| JobLabel::of(job));
@@ -91,7 +94,10 @@ impl QueuePassView {
             wants.add(&spec.each);
         }
         let machines = NodeDeviceTable::of(&nodes, &wants);
-        let lab = capacity::inventory(tables, &nodes, &machines, &wants, &open);
+        let partitions_of = |node: usize| {
+            specs.iter().zip(&partitions).filter(|(_, (_, members))| members[node]).map(|(spec, _)| spec).collect()
+        };
+        let lab = capacity::inventory(tables, &nodes, &machines, &wants, &open, partitions_of);
         let mut view = Self {
             now,
             partitions,
@@ -107,7 +113,8 @@ impl QueuePassView {
             open: Vec::new(),
             usages: AccountUsages::default(),
             quotas: Quotas::default(),
-            bookings: bookings(spec, &nodes),
+            spending: Spending::of(tables, now),
+            bookings: bookings(tables, spec, &nodes),
             policy: QueuePolicy { aging: spec.aging_hours.millis(), ..QueuePolicy::default() },
             queue: queue.cloned(),
             nodes,
@@ -121,6 +128,14 @@ impl QueuePassView {
     pub(crate) fn job(&self, label: JobLabel) -> Option<&Arc<Job>> {
         let place = self.open.binary_search_by_key(&label, |(label, _)| *label).ok()?;
         Some(&self.open[place].1)
+    }
+
+    /// Keeps the waiting jobs from starting for which there is a reason, unless they already have one.
+    pub(crate) fn block(&mut self, mut why: impl FnMut(&Arc<Job>) -> Option<String>) {
+        let jobs = self.open.iter().map(|(_, job)| job).filter(|job| job.status.state != JobState::Running);
+        for (waiting, job) in self.waiting.iter_mut().zip(jobs).filter(|(waiting, _)| waiting.blocked.is_none()) {
+            waiting.blocked = why(job);
+        }
     }
 
     /// Returns the devices of each task of a placement, by their names on the node.
@@ -157,8 +172,10 @@ impl QueuePassView {
         user: &str,
     ) -> Option<UnsatisfiableRequest> {
         let data = data_nodes(tables, spec);
-        let never = self.never_with(spec, data.clone(), user)?;
-        let Some(data) = data.filter(|_| self.never_with(spec, None, user).is_none()) else { return Some(never) };
+        let never = self.never_with(tables, spec, data.clone(), user)?;
+        let Some(data) = data.filter(|_| self.never_with(tables, spec, None, user).is_none()) else {
+            return Some(never);
+        };
         let reason = format!(
             "{}, where it cannot run: {}; to start elsewhere with an empty volume, add the label {}=anywhere",
             describe_data(tables, &data),
@@ -168,15 +185,23 @@ impl QueuePassView {
         Some(UnsatisfiableRequest { reason, nearest: None })
     }
 
-    fn never_with(&mut self, spec: &JobSpec, data: Option<DataNodes>, user: &str) -> Option<UnsatisfiableRequest> {
+    fn never_with(
+        &mut self,
+        tables: &Tables,
+        spec: &JobSpec,
+        data: Option<DataNodes>,
+        user: &str,
+    ) -> Option<UnsatisfiableRequest> {
         let shape = match self.shape(spec, data) {
             Ok(shape) => shape,
             Err(reason) => return Some(UnsatisfiableRequest { reason, nearest: None }),
         };
         let account = Account { user: user.to_owned(), project: spec.project.clone() };
-        self.add_account(&account);
+        self.add_account(tables, &account);
         let shape = &self.shapes[shape];
-        if let Some(reason) = self.quotas.why_never_allowed(&account, shape, &self.lab) {
+        let preemptible = quotas::is_preemptible(&self.specs[shape.partition], spec);
+        let job = NewJob { account: &account, shape, limit: spec.time_limit.map(duration_millis), preemptible };
+        if let Some(reason) = job.why_never_allowed(&self.lab, &self.partitions[shape.partition], &self.quotas) {
             return Some(UnsatisfiableRequest { reason, nearest: None });
         }
         let members = &self.partitions[shape.partition].1;
@@ -214,6 +239,7 @@ impl QueuePassView {
         let nodes = &self.nodes;
         let is_separate = site::needs_separate_nodes(&self.specs[partition], spec);
         let oldest = match &spec.container.run_as {
+            _ if super::health::has_scripts(&self.specs[partition]) => Protocol::SHARED_LAB,
             _ if spec.session.is_some() => Protocol::SESSIONS,
             _ if is_separate || site::has_node_files(&spec.container) => Protocol::LAB_RULES,
             Some(_) => Protocol::RUN_AS,
@@ -237,7 +263,15 @@ impl QueuePassView {
             JobLayout::OneNode => TaskSpread::OneNode,
             JobLayout::WholeNodes => TaskSpread::WholeNodes,
         };
-        let shape = JobShape { tasks: spec.tasks.max(1), each, wants, spread, partition, eligible: eligible.clone() };
+        let shape = JobShape {
+            tasks: spec.tasks.max(1),
+            each,
+            wants,
+            spread,
+            all_memory: spec.all_memory,
+            partition,
+            eligible: eligible.clone(),
+        };
         Ok(*self.known.entry(shape.clone()).or_insert_with(|| {
             self.shapes.push(shape);
             self.shapes.len() - 1
@@ -245,18 +279,19 @@ impl QueuePassView {
     }
 
     /// Looks up the shares and quotas of an account's user and project, once for each.
-    fn add_account(&mut self, account: &Account) {
+    fn add_account(&mut self, tables: &Tables, account: &Account) {
         let Some(rules) = self.queue.as_ref().map(|queue| &queue.spec) else { return };
-        let quota = |of: &AccountSpec| Quota { devices: of.devices, jobs: of.jobs, device_hours: of.device_hours };
         if !self.quotas.users.contains_key(&account.user) {
-            let settings = rules.user(&account.user);
+            let settings = owners::account_of(tables, &account.user);
+            let spent = self.spending.hours(AccountKind::User, &account.user);
             self.usages.share_of_user(&account.user, settings.share.unwrap_or(1));
-            self.quotas.users.insert(account.user.clone(), quota(&settings));
+            self.quotas.users.insert(account.user.clone(), quotas::of_account(&settings, spent));
         }
         if let Some(project) = account.project.as_ref().filter(|project| !self.quotas.projects.contains_key(*project)) {
             let settings = rules.project(project);
+            let spent = self.spending.hours(AccountKind::Project, project);
             self.usages.share_of_project(project, settings.share.unwrap_or(1));
-            self.quotas.projects.insert(project.clone(), quota(&settings));
+            self.quotas.projects.insert(project.clone(), quotas::of_account(&settings, spent));
         }
     }
 
@@ -267,7 +302,6 @@ impl QueuePassView {
             let account = Account { user: row.user.clone(), project: row.project.clone() };
             let used = hoist_queue::DecayingUsage { amount: row.amount, at: row.at }.at(millis(self.now), half_life);
             self.usages.add(&account, used);
-            self.quotas.count_hours(&account, used);
         }
     }
 
@@ -280,10 +314,10 @@ impl QueuePassView {
             let label = JobLabel::of(job);
             self.open.push((label, Arc::clone(job)));
             let account = Account { user: job.user.clone(), project: job.spec.project.clone() };
-            self.add_account(&account);
+            self.add_account(tables, &account);
             let array = job.array.filter(|array| array.at_once > 0);
             let array = array.map(|array| ArrayLimit { of: JobLabel { index: None, ..label }, at_once: array.at_once });
-            let limit = job.spec.time_limit.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
+            let limit = job.spec.time_limit.map(duration_millis);
             let (shape, without_data) = of_spec
                 .entry(Arc::as_ptr(&job.spec))
                 .or_insert_with(|| {
@@ -298,7 +332,8 @@ impl QueuePassView {
                 let started = job.status.started.map_or(0, millis);
                 let used = usage_of(job, self.now);
                 self.usages.add(&account, used.device_millis as f64);
-                let on = self.placements(tables, job);
+                let on = self.placements(tables, job, shape);
+                let limit = limit.map(|limit| limit.saturating_add(duration_millis(job.suspended_time(self.now))));
                 let leaving = job.status.leaving.is_some();
                 self.running.push(RunningJob {
                     id: label,
@@ -309,6 +344,7 @@ impl QueuePassView {
                     shape,
                     on,
                     leaving,
+                    preemptible: !job.status.standing.is_regular(),
                     array,
                 });
                 continue;
@@ -341,6 +377,7 @@ impl QueuePassView {
                 blocked,
                 array,
                 home,
+                preemptible: quotas::is_preemptible(&self.specs[self.shapes[shape].partition], &job.spec),
             });
         }
     }
@@ -351,6 +388,7 @@ impl QueuePassView {
             each: ResourceAmount::default(),
             wants: Vec::new(),
             spread: TaskSpread::Packed,
+            all_memory: false,
             partition: 0,
             eligible: None,
         };
@@ -380,35 +418,6 @@ impl QueuePassView {
 
     fn place_of(&self, id: &NodeId) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == *id)
-    }
-
-    /// Returns the resources that the job's tasks hold, by node.
-    fn placements(&self, tables: &Tables, job: &Job) -> Vec<NodePlacement> {
-        let mut on: BTreeMap<usize, NodePlacement> = BTreeMap::new();
-        let place = |id: &NodeId| self.place_of(id);
-        for node in job.status.nodes.iter().filter_map(place) {
-            let placement = on.entry(node).or_insert_with(|| NodePlacement { node, ..NodePlacement::default() });
-            placement.tasks += 1;
-            let each = ResourceAmount { nano_cpus: job.spec.each.nano_cpus, memory: job.spec.each.memory };
-            placement.takes.amount = placement.takes.amount.plus(&each);
-        }
-        for task in job.status.service.iter().flat_map(|service| tables.tasks_of(service)) {
-            let node = task.node.as_ref().and_then(place);
-            let Some(placement) = node.and_then(|node| on.get_mut(&node)) else { continue };
-            let node = placement.node;
-            for device in &task.devices {
-                self.machines.add(node, &device.kind, &device.name, device.parts, &mut placement.takes);
-            }
-        }
-        if let Some((allocation, placement)) = job.status.allocation.as_ref().zip(on.values_mut().next()) {
-            for device in &allocation.devices {
-                self.machines.add(placement.node, &device.kind, &device.name, device.parts, &mut placement.takes);
-            }
-        }
-        if job.spec.layout == JobLayout::WholeNodes {
-            on.values_mut().for_each(|placement| placement.takes = self.lab.nodes()[placement.node].total.clone());
-        }
-        on.into_values().collect()
     }
 }
 
@@ -445,11 +454,6 @@ fn wait_for_data(tables: &Tables, data: &DataNodes) -> Option<String> {
     (!is_usable).then(|| format!("{}, which is not available", describe_data(tables, data)))
 }
 
-fn partition(spec: &PartitionSpec) -> Partition {
-    let preemption = if spec.preempt { Preemption::Requeue } else { Preemption::Never };
-    Partition { name: spec.name.clone(), preemption, min_run: spec.min_run_minutes.unwrap_or_default().millis() }
-}
-
 /// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.
 pub(super) fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> {
     let alternatives = |text: &String| text.split(CONSTRAINT_ALTERNATIVE).filter_map(|one| one.parse().ok()).collect();
@@ -458,7 +462,7 @@ pub(super) fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> 
     nodes.iter().map(|node| meets(node)).collect()
 }
 
-fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {
+fn bookings(tables: &Tables, spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {
     spec.reservations
         .iter()
         .map(|reservation| NodeBooking {
@@ -470,7 +474,7 @@ fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {
                 .collect(),
             from: millis(reservation.from),
             until: millis(reservation.until),
-            users: reservation.users.clone(),
+            users: owners::with_members(tables, &reservation.users),
             projects: reservation.projects.clone(),
         })
         .collect()

@@ -188,7 +188,12 @@ pub(crate) fn is_done(service: &Service, task: &Task) -> bool {
 /// service's constraints.
 pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Option<&'static str> {
     let node = tables.nodes().get(task.node.as_ref()?)?;
-    if node.spec.availability == Availability::Drain && placement::moves::moved_with(tables, task).is_none() {
+    let is_left_to_queue =
+        task.spec.job.as_ref().is_some_and(|job| job.gets_notice) && task.status.state == TaskState::Running;
+    if node.spec.availability == Availability::Drain
+        && !is_left_to_queue
+        && placement::moves::moved_with(tables, task).is_none()
+    {
         return Some("its node is drained");
     }
     if faulty_device(task, node).is_some() {

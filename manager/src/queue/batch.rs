@@ -9,6 +9,48 @@ use hoist_store::Tx;
 
 use super::hosts::TaskHosts;
 
+/// The variables by which programs take themselves for a task that a launcher has started.
+const RANK_VARIABLES: [&str; 5] = ["RANK", "LOCAL_RANK", "WORLD_SIZE", "SLURM_NTASKS", "SLURM_NPROCS"];
+
+/// Which of the queue's variables a job gets.
+#[derive(Clone, Copy)]
+pub(super) enum VariableSet {
+    All,
+    /// Those of a script under Slurm. The command line adds the number of tasks if the user has given one.
+    Script,
+    Login,
+}
+
+impl VariableSet {
+    pub(super) fn of(tx: &Tx<'_>, job: &Job, nodes: &[&NodeId]) -> Self {
+        let partition = tx.queue().and_then(|queue| queue.spec.partition(job.spec.partition.as_deref()));
+        match &job.spec.batch {
+            _ if partition.is_some_and(|partition| partition.rank_variables) => Self::All,
+            // An older helper takes a step's size from these variables.
+            Some(batch) if batch.without_rank_variables && has_current_helpers(tx, nodes) => Self::Script,
+            None if job.spec.session.is_some() && nodes.len() == 1 => Self::Login,
+            _ => Self::All,
+        }
+    }
+
+    pub(super) fn apply(self, variables: &mut Vec<String>) {
+        let is_of_rank =
+            |variable: &str| variable.split_once('=').is_some_and(|(name, _)| RANK_VARIABLES.contains(&name));
+        match self {
+            Self::All => {}
+            Self::Script => {
+                variables.retain(|variable| !is_of_rank(variable));
+                variables.push("HOIST_NO_RANK_VARIABLES=1".to_owned());
+            }
+            Self::Login => variables.retain(|variable| !is_of_rank(variable) && !variable.starts_with("MASTER_")),
+        }
+    }
+}
+
+fn has_current_helpers(tx: &Tx<'_>, nodes: &[&NodeId]) -> bool {
+    nodes.iter().all(|node| tx.nodes().get(*node).is_some_and(|node| node.description.protocol >= Protocol::SHARED_LAB))
+}
+
 /// The Slurm variables of a job's containers.
 pub(super) struct SlurmEnvironment {
     shared: Vec<(&'static str, String)>,
@@ -54,6 +96,9 @@ impl SlurmEnvironment {
             ("SLURM_LOCALID", "0".to_owned()),
             ("SLURM_GTIDS", "0".to_owned()),
         ];
+        if has_current_helpers(tx, nodes) {
+            shared.push((JobBatch::STEP_TASKS_VARIABLE, tasks.to_string()));
+        }
         shared.extend(job.spec.project.clone().map(|project| ("SLURM_JOB_ACCOUNT", project)));
         if each.memory > 0 {
             shared.push(("SLURM_MEM_PER_NODE", (each.memory >> 20).to_string()));
@@ -64,8 +109,9 @@ impl SlurmEnvironment {
             let numbers = (0..gpus).map(|gpu| gpu.to_string()).collect::<Vec<_>>().join(",");
             shared.extend(["SLURM_JOB_GPUS", "CUDA_VISIBLE_DEVICES"].map(|name| (name, numbers.clone())));
         }
-        if job.status.attempts > 0 {
-            shared.push(("SLURM_RESTART_COUNT", job.status.attempts.to_string()));
+        let restarts = job.status.attempts.saturating_sub(job.status.refused_attempts.unwrap_or(0));
+        if restarts > 0 {
+            shared.push(("SLURM_RESTART_COUNT", restarts.to_string()));
         }
         if let Some(array) = &job.array {
             shared.push(("SLURM_ARRAY_JOB_ID", job.number.to_string()));

@@ -1,7 +1,10 @@
 #![allow(clippy::unwrap_used)]
 //! Jobs with Slurm's kinds of dependencies, and jobs that run scripts.
 
-use hoist_proto::spec::{JobBatch, JobCondition, JobDependency, JobRequest, JobResources, JobSpec};
+use hoist_proto::{
+    protocol::Protocol,
+    spec::{JobBatch, JobCondition, JobDependency, JobRequest, JobResources, JobSpec, Node},
+};
 
 use super::tests::{JobQueueFixture, caller, job};
 
@@ -71,4 +74,19 @@ async fn job_without_resource_requests_gets_one_cpu() {
     assert_eq!(cpus(JobSpec { tasks: 100, ..job("many", 0) }).await, 500_000_000);
     let each = JobResources { nano_cpus: 3, ..JobResources::default() };
     assert_eq!(cpus(JobSpec { each, ..job("own", 0) }).await, 3);
+}
+
+#[tokio::test]
+async fn script_keeps_rank_variables_on_a_node_with_an_older_helper() {
+    let lab = JobQueueFixture::new(1, 0).await;
+    let node = lab.world.store.view(|tables| tables.nodes().iter().next().unwrap().id.clone());
+    let downgrade = |node: &mut Node| node.description.protocol = Protocol::SESSIONS;
+    lab.world.store.update(|tx| tx.modify::<Node>(&node, downgrade)).await.unwrap();
+
+    let batch = Some(JobBatch { tasks: 1, without_rank_variables: true, ..JobBatch::default() });
+    lab.submit("ann", JobSpec { batch, ..job("train", 0) }).await;
+    lab.run().await;
+
+    let env = lab.env_of(&lab.get("1").status.service.unwrap()).join(" ");
+    assert!(env.contains("SLURM_NTASKS=1") && !env.contains(JobBatch::STEP_TASKS_VARIABLE), "{env}");
 }

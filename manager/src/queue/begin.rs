@@ -11,12 +11,17 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tx};
 
-use super::{batch::SlurmEnvironment, hosts::TaskHosts};
+use super::{
+    batch::{SlurmEnvironment, VariableSet},
+    hosts::TaskHosts,
+};
 use crate::{
     jobs::{
         JOB,
         attempt_service::{new_service, service_name, service_spec},
-        checkpoint_name, site,
+        checkpoint_name, isolation,
+        owners::StartPermit,
+        site,
     },
     tasks::{new_task, skip_allocator},
 };
@@ -28,7 +33,8 @@ pub(crate) struct JobTaskPlacement {
 }
 
 /// Writes the records that start a job with these placements, one for each task.
-pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -> Result<(), StoreError> {
+pub(crate) fn start(tx: &mut Tx<'_>, permit: &StartPermit, places: Vec<JobTaskPlacement>) -> Result<(), StoreError> {
+    let job = permit.job();
     let now = tx.now();
     let name = service_name(job);
     let partition = tx.queue().and_then(|queue| queue.spec.partition(job.spec.partition.as_deref()));
@@ -38,6 +44,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
     let nodes: Vec<&NodeId> = places.iter().map(|place| &place.node).collect();
     let hosts = TaskHosts::new(tx, job, &service.spec.task.container, &name, &nodes);
     let script = job.spec.batch.as_ref().map(|batch| SlurmEnvironment::new(tx, job, batch, &nodes, &hosts));
+    let variable_set = VariableSet::of(tx, job, &nodes);
     // These are the tasks that the orchestrator would create, so it does not create a second one for any rank.
     for (rank, JobTaskPlacement { node, devices }) in places.iter().enumerate() {
         let slot = u32::try_from(rank).unwrap_or(u32::MAX).saturating_add(1);
@@ -45,6 +52,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         task.desired = if job.spec.session.is_some() { TaskState::Ready } else { TaskState::Running };
         task.devices.clone_from(devices);
         let own = Arc::make_mut(&mut task.spec);
+        own.job = crate::jobs::health::task_spec(tx, job, node, devices);
         own.checkpoint = job.spec.checkpoint.as_ref().map(|checkpoint| TaskCheckpoint {
             dir: checkpoint.dir.clone(),
             name: checkpoint_name(job, job.status.attempts + 1),
@@ -52,13 +60,18 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         });
         let container = &mut own.container;
         container.files.clone_from(&job.spec.container.files);
+        isolation::apply(tx, job, rank, container);
         hosts.apply(container, rank, script.is_some());
         let mut ours = rank_env(job, rank, &hosts);
         if let Some(script) = &script {
             ours.extend(script.variables(rank));
             container.files.extend(script.secrets());
         }
+        variable_set.apply(&mut ours);
         ours.into_iter().for_each(|variable| site::set_default_variable(container, variable));
+        if job.spec.session.is_some() {
+            crate::jobs::session_commands::equip(job, container);
+        }
         for network in &mut container.networks {
             network.aliases.push(format!("{name}.{slot}"));
         }
@@ -80,6 +93,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
         job.status.nodes = places.into_iter().map(|place| place.node).collect();
         job.status.warned = false;
         job.status.leaving = None;
+        job.status.end_cause = None;
         job.status.checkpoint = None;
         job.status.checkpoint_node = None;
         job.status.counted = 0;

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{IdleAction, Job, JobBatch, JobState, JobWarning, Minutes, PartitionSpec, Task},
+    spec::{IdleAction, Job, JobState, Minutes, PartitionSpec, Task},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use crate::{device_use::DeviceUsageTracker, jobs::end};
+use crate::{
+    device_use::DeviceUsageTracker,
+    jobs::{end, give_way},
+};
 
 /// The default number of minutes that a job may stay idle after the warning.
 const DEFAULT_IDLE_GRACE_MINUTES: Minutes = Minutes::new(5);
@@ -56,11 +59,7 @@ pub(super) fn check_idle_job(
                 IdleAction::End => format!(": it will be ended in {grace} minutes unless it uses them"),
                 IdleAction::Requeue => format!(": it will be requeued in {grace} minutes unless it uses them"),
             };
-            if let Some(warning) = &job.spec.warning {
-                for task in tasks.iter().filter(|task| !task.status.state.is_final()) {
-                    tx.modify::<Task>(&task.id, |task| task.signal = Some(signal_of(job, warning)))?;
-                }
-            }
+            give_way::send_signal(tx, job)?;
             tx.modify::<Job>(&job.id, |job| {
                 job.status.idle_warned = Some(now);
                 job.status.reason = format!("{rule}{then}");
@@ -69,7 +68,7 @@ pub(super) fn check_idle_job(
         IdleJobStep::Act => match partition.idle_action {
             IdleAction::Warn => {}
             IdleAction::End => end(tx, job, JobState::Cancelled, rule)?,
-            IdleAction::Requeue => end(tx, job, JobState::Pending, rule)?,
+            IdleAction::Requeue => give_way::with_notice(tx, job, give_way::waiting_state(job), None, rule)?,
         },
     }
     let status = tx.jobs().get(&job.id).map(|job| (job.status.idle_warned, job.status.idle_since));
@@ -101,10 +100,4 @@ fn step(job: &Job, idle: bool, now: Timestamp, minutes: Minutes, grace: Minutes)
         (true, Some(since), None) if due(since, minutes) => IdleJobStep::Warn,
         (true, ..) => IdleJobStep::Nothing,
     }
-}
-
-/// Returns the signal that warns a job's containers. If the job runs a script, the helper binary receives a fixed
-/// signal, and forwards the signal that the job requested.
-pub(super) fn signal_of(job: &Job, warning: &JobWarning) -> String {
-    if job.spec.batch.is_some() { JobBatch::TIME_WARNING_SIGNAL.to_owned() } else { warning.signal.clone() }
 }

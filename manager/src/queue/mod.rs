@@ -14,6 +14,8 @@
 //! - `run` is the loop.
 
 mod absence;
+#[cfg(test)]
+mod admin_tests;
 mod batch;
 #[cfg(test)]
 mod batch_tests;
@@ -23,10 +25,17 @@ mod clock_tests;
 #[cfg(test)]
 mod device_tests;
 mod expiry;
+#[cfg(test)]
+mod health_tests;
 mod hosts;
 mod idle;
 #[cfg(test)]
 mod image_tests;
+mod notice;
+#[cfg(test)]
+mod owner_tests;
+#[cfg(test)]
+mod quota_tests;
 mod recur;
 #[cfg(test)]
 mod replica_tests;

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::{MAX_CLOCK_CORRECTION, Timestamp},
-    spec::{JobSpec, Queue, QueueCaller, RecurringJob},
+    spec::{JobSpec, Queue, QueueCaller, RecurringJob, WaitCause},
 };
 use hoist_store::{Store, StoreError, Tx};
 
@@ -78,6 +78,12 @@ fn corrected_next_run(cron: &RecurringJob, now: Timestamp) -> Option<Timestamp> 
     if skips_runs { schedule.after(now, &zone) } else { None }
 }
 
+/// Returns why the last run waits for its owner. Further runs would pile up behind it, and all start at once.
+fn why_owner_is_refused(tx: &Tx<'_>, number: u64) -> Option<String> {
+    let job = tx.open_jobs().find(|job| job.number == number && job.status.wait_cause == Some(WaitCause::Owner))?;
+    Some(format!("job {number} cannot start: {}", job.status.reason))
+}
+
 /// Creates a job that is due; returns the updated schedule.
 fn make(tx: &mut Tx<'_>, name: &str, mut cron: RecurringJob, now: Timestamp) -> RecurringJob {
     let Ok((schedule, zone)) = read_schedule(&cron.spec.schedule, &cron.spec.zone) else {
@@ -102,14 +108,14 @@ fn make(tx: &mut Tx<'_>, name: &str, mut cron: RecurringJob, now: Timestamp) -> 
     } else {
         still.filter(|_| cron.spec.no_overlap).map(|job| format!("job {job} had not ended at {last}"))
     };
-    if let Some(why) = refused {
+    if let Some(why) = refused.or_else(|| why_owner_is_refused(tx, still?)) {
         cron.missed += 1;
         cron.problem = why;
         return cron;
     }
     let mut request = cron.spec.request.clone();
     request.spec.labels.insert(CRON_LABEL.into(), name.to_owned());
-    // The owner's permissions were checked when the schedule was created.
+    // Like every job, it is checked against its owner's present rights before it starts.
     let caller = QueueCaller { user: cron.user.clone(), uid: cron.uid, ..QueueCaller::default() };
     match submit(tx, &caller, &request) {
         Ok(made) => {

@@ -17,7 +17,7 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use crate::{
     device_use::DeviceUsageTracker,
-    jobs::{AttemptOutcome, close, close_with_usage, count, replicas, start_pause},
+    jobs::{AttemptOutcome, close, close_with_usage, count, owners::StartPermit, replicas, start_pause},
     marks::QUEUED_MESSAGE,
     tasks::{RestartVerdict, is_lost, verdict},
 };
@@ -129,7 +129,13 @@ fn expects_task(tables: &Tables, replica: &ReplicaSlot) -> bool {
 }
 
 /// Starts the job of a replica, and gives its task the node and the devices that the queue has chosen.
-pub(super) fn start(tx: &mut Tx<'_>, job: &Job, node: &NodeId, devices: Vec<AssignedDevice>) -> Result<(), StoreError> {
+pub(super) fn start(
+    tx: &mut Tx<'_>,
+    permit: &StartPermit,
+    node: &NodeId,
+    devices: Vec<AssignedDevice>,
+) -> Result<(), StoreError> {
+    let job = permit.job();
     let task = job.spec.replica.as_ref().and_then(|replica| replicas::waiting_task(tx, replica)).cloned();
     let Some(task) = task else { return Ok(()) };
     tx.modify::<Task>(&task.id, |task| (task.node, task.devices) = (Some(node.clone()), devices.clone()))?;
@@ -148,6 +154,7 @@ fn allocate(
         let status = &mut job.status;
         (status.state, status.started, status.attempts) = (JobState::Running, Some(now), status.attempts + 1);
         (status.reason, status.wait_cause, status.expected) = (String::new(), None, None);
+        status.end_cause = None;
         status.nodes = vec![node.clone()];
         status.allocation = Some(Box::new(ReplicaAllocation { devices, task: task.id.clone() }));
     })

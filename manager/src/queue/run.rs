@@ -14,7 +14,7 @@ use super::{begin, begin::JobTaskPlacement, expiry::JobExpiry, recur, replicas, 
 use crate::{
     device_use::DeviceUsageTracker,
     images::ImageSource,
-    jobs::{JOB, QueuePassView, end, waits_for_others},
+    jobs::{JOB, QueuePassView, budget, give_way, owners::OwnerGate, quotas, waits_for_others},
     sweep::SweepTimer,
 };
 
@@ -34,9 +34,10 @@ pub(crate) async fn run(
 ) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
     let (mut sweep, mut expiry) = (SweepTimer::new("queue"), JobExpiry::default());
+    let mut gate = OwnerGate::new(images.users());
     loop {
         let passed = match recur::renew_images(&store, &*images).await {
-            Ok(()) => pass(&store, &uses, &mut sweep, &mut expiry).await,
+            Ok(()) => gated_pass(&store, &uses, &mut sweep, &mut expiry, &mut gate).await,
             Err(error) => Err(error),
         };
         let Some(wake) = crate::retry::wait_for_log(passed, "queue").await? else { continue };
@@ -57,6 +58,7 @@ pub(crate) async fn run(
                     }
                     break;
                 }
+                () = gate.changed(&store) => break,
                 wake = watch.next() => match wake {
                     WatchWakeup::Commits(commits) => if commits.iter().any(|commit| concerns(&store, commit)) { break },
                     WatchWakeup::Resync => break,
@@ -88,7 +90,9 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                     }
                     event.of::<Queue>().is_some_and(|(before, after)| match (before, after) {
                         // Ignore changes of the usage, which the queue's own passes write.
-                        (Some(before), Some(after)) => before.spec != after.spec || before.crons != after.crons,
+                        (Some(before), Some(after)) => {
+                            before.spec != after.spec || before.crons != after.crons || before.owners != after.owners
+                        }
                         _ => true,
                     }) || event.of::<Node>().is_some()
                         || event.of::<ClusterVolume>().is_some()
@@ -103,7 +107,13 @@ fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bo
     let (Some(before), Some(after)) = (before, after) else { return true };
     let (was, is) = (&before.status, &after.status);
     let same_spec = Arc::ptr_eq(&before.spec, &after.spec) || before.spec == after.spec;
-    if !same_spec || was.held != is.held || was.leaving != is.leaving {
+    if !same_spec
+        || before.user != after.user
+        || before.array != after.array
+        || was.suspension != is.suspension
+        || was.held != is.held
+        || was.leaving != is.leaving
+    {
         return true;
     }
     match (was.state, is.state) {
@@ -144,32 +154,51 @@ fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
 }
 
 /// Runs one pass over the whole queue; returns the next time at which a job's time limit expires.
+pub(super) async fn gated_pass(
+    store: &Store,
+    uses: &DeviceUsageTracker,
+    sweep: &mut SweepTimer,
+    expiry: &mut JobExpiry,
+    gate: &mut OwnerGate,
+) -> Result<Option<Timestamp>, StoreError> {
+    if store.view(|tables| is_idle(tables) && tables.queued_services().next().is_none()) {
+        gate.end_pass(store);
+        return Ok(None);
+    }
+    let now = store.clock().now();
+    let passed = store
+        .update(|tx| {
+            let before = sweep.is_active().then(|| states(tx));
+            gate.begin_pass(tx)?;
+            let due = recur::create_due_jobs(tx, now)?;
+            replicas::settle(tx, uses)?;
+            let wake = settle::settle(tx, now, uses)?.into_iter().chain(due).min();
+            expiry.remove_expired(tx, now)?;
+            let mut view = QueuePassView::of(tx, now, None);
+            gate.block_refused(tx, &mut view);
+            let plan = plan(&view.input());
+            carry_out(tx, &view, plan, gate)?;
+            let wake = wake.into_iter().chain(budget::enforce(tx, now)?).min();
+            replicas::explain(tx)?;
+            // Reasons and expected times change as time passes.
+            sweep.end_with(tx.committed(), before.is_some_and(|before| states(tx) != before));
+            Ok::<_, StoreError>(wake)
+        })
+        .await;
+
+    gate.end_pass(store);
+    passed
+}
+
+/// Runs one pass without a user database.
+#[cfg(test)]
 pub(crate) async fn pass(
     store: &Store,
     uses: &DeviceUsageTracker,
     sweep: &mut SweepTimer,
     expiry: &mut JobExpiry,
 ) -> Result<Option<Timestamp>, StoreError> {
-    if store.view(|tables| is_idle(tables) && tables.queued_services().next().is_none()) {
-        return Ok(None);
-    }
-    let now = store.clock().now();
-    store
-        .update(|tx| {
-            let before = sweep.is_active().then(|| states(tx));
-            let due = recur::create_due_jobs(tx, now)?;
-            replicas::settle(tx, uses)?;
-            let wake = settle::settle(tx, now, uses)?.into_iter().chain(due).min();
-            expiry.remove_expired(tx, now)?;
-            let view = QueuePassView::of(tx, now, None);
-            let plan = plan(&view.input());
-            carry_out(tx, &view, plan)?;
-            replicas::explain(tx)?;
-            // Reasons and expected times change as time passes.
-            sweep.end_with(tx.committed(), before.is_some_and(|before| states(tx) != before));
-            Ok::<_, StoreError>(wake)
-        })
-        .await
+    gated_pass(store, uses, sweep, expiry, &mut OwnerGate::new(None)).await
 }
 
 /// Returns how many jobs are in each state.
@@ -179,10 +208,16 @@ fn states(tables: &Tables) -> BTreeMap<JobState, usize> {
     states
 }
 
-fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<JobLabel>) -> Result<(), StoreError> {
+fn carry_out(
+    tx: &mut Tx<'_>,
+    view: &QueuePassView,
+    plan: QueuePlan<JobLabel>,
+    gate: &mut OwnerGate,
+) -> Result<(), StoreError> {
     // The plan names each job once, so the view's record of it is still current.
     for start in &plan.starts {
         let Some(job) = view.job(start.id) else { continue };
+        let Some(permit) = gate.permit(tx, job)? else { continue };
         let of = |placement| {
             let devices = view.assigned(placement).into_iter();
             devices.map(|devices| JobTaskPlacement { node: view.nodes[placement.node].id.clone(), devices })
@@ -190,17 +225,27 @@ fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<JobLabel>) -
         let mut places: Vec<_> = start.on.iter().flat_map(of).collect();
         tracing::debug!(job = %start.id, backfilled = start.backfilled, "a job starts");
         match places.pop_if(|_| job.spec.replica.is_some()) {
-            Some(place) => replicas::start(tx, job, &place.node, place.devices)?,
-            None => begin::start(tx, job, places)?,
+            Some(place) => replicas::start(tx, &permit, &place.node, place.devices)?,
+            None => begin::start(tx, &permit, places)?,
         }
+        quotas::record_start(tx, job, start, &view.nodes)?;
+    }
+    for (label, standing) in &plan.standings {
+        let Some(job) = view.job(*label) else { continue };
+        quotas::record_standing(tx, job, *standing)?;
     }
     for (gone, comes) in &plan.preempt {
         let Some(job) = view.job(*gone) else { continue };
-        end(tx, job, JobState::Pending, format!("preempted by job {comes}"))?;
+        // Nobody makes way for a job that could not start.
+        if view.job(*comes).is_some_and(|comes| !gate.confirms(tx, comes)) {
+            continue;
+        }
+        give_way::preempt(tx, job, format!("preempted by job {comes}"))?;
     }
     for stay in &plan.stays {
         let Some(job) = view.job(stay.id) else { continue };
-        let cause = wait_cause(job, &stay.reason, view.now);
+        let cause =
+            if gate.has_refused(job) { Some(WaitCause::Owner) } else { wait_cause(job, &stay.reason, view.now) };
         let is_in_line = cause == Some(WaitCause::Priority) && job.status.wait_cause == cause;
         if is_in_line && view.now.duration_since(job.meta.updated).unsigned_abs() < POSITION_UPDATE_INTERVAL {
             continue;

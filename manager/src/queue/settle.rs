@@ -4,21 +4,21 @@ use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceUsageTotals, FailedStarts, Job, JobBatch, JobState, Task, TaskState},
+    protocol::Protocol,
+    spec::{DeviceUsageTotals, EndCause, FailedStarts, Job, JobBatch, JobPhase, JobState, Task, TaskState},
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::{
     absence::{self, NodeOutage},
-    idle::{self, signal_of},
-    report,
+    idle, notice, report,
 };
 use crate::{
     device_use::DeviceUsageTracker,
     jobs::{
         self, AttemptOutcome, DependencyStatus, JobStateIndex, close, close_with_usage, count, drop_service, end,
-        start_pause,
+        give_way, start_pause,
     },
     tasks::{self, is_unreachable, may_be_running, missing_image, node_name},
 };
@@ -73,11 +73,17 @@ fn running(
     uses: &DeviceUsageTracker,
     alarm: &mut impl FnMut(Timestamp),
 ) -> Result<(), StoreError> {
+    notice::stop_when_due(tx, job, now)?.into_iter().for_each(&mut *alarm);
+
     let absence = NodeOutage::of(tx, job, now);
     match outcome(tx, job, absence.as_ref().is_some_and(|absence| absence.is_too_long)) {
         AttemptState::Runs => {}
         // If one task of a group fails, stop the others before the job is reported as ended.
-        AttemptState::Broken(into, reason) if job.status.leaving.is_none() => return end(tx, job, into, reason),
+        AttemptState::Broken(into, reason) if job.status.leaving.is_none() => {
+            let cause = node_failure(tx, job, into);
+            jobs::mark_leaving(tx, job, into, cause, reason)?;
+            return jobs::stop_containers(tx, job, into);
+        }
         AttemptState::Broken(..) => return Ok(()),
         AttemptState::Over { into, code, reason } => {
             let used = used_by(tx, job, uses);
@@ -86,6 +92,10 @@ fn running(
     }
     jobs::record_restore_outcome(tx, job)?;
     absence::explain(tx, job, absence.as_ref())?;
+    if give_way::is_in_epilog(tx, job) || notice::leave_drained_node(tx, job)? {
+        return Ok(());
+    }
+
     match absence {
         // The job may have ended in time, and its result counts when the node returns.
         Some(NodeOutage { is_too_long: false, deadline, .. }) => {
@@ -93,10 +103,10 @@ fn running(
             return Ok(());
         }
         Some(_) => {}
+        None if job.is_suspended() => {}
         None => idle::check_idle_job(tx, job, uses, now)?.into_iter().for_each(&mut *alarm),
     }
-    let limit = job.status.started.zip(job.spec.time_limit).and_then(|(from, limit)| from.checked_add(limit).ok());
-    match limit {
+    match job.ends_by() {
         Some(limit) if limit > now => {
             alarm(limit);
             warn(tx, job, limit, now, alarm)?;
@@ -135,10 +145,7 @@ fn warn(
         alarm(at);
         return Ok(());
     }
-    let tasks: Vec<Arc<Task>> = job.status.service.iter().flat_map(|service| tx.tasks_of(service)).cloned().collect();
-    for task in tasks.iter().filter(|task| !task.status.state.is_final()) {
-        tx.modify::<Task>(&task.id, |task| task.signal = Some(signal_of(job, warning)))?;
-    }
+    give_way::send_signal(tx, job)?;
     tx.modify::<Job>(&job.id, |job| job.status.warned = true)
 }
 
@@ -249,6 +256,14 @@ fn trouble(tables: &Tables, job: &Job, task: &Task, several: bool) -> Option<Tas
         TaskState::Failed if task.status.interrupted => {
             Some((JobState::Pending, None, of_task("its machine went down".into())))
         }
+        TaskState::Rejected if is_refused_by_node(task) => {
+            let error = task.status.error.as_deref().unwrap_or_default();
+            Some((
+                JobState::Pending,
+                None,
+                of_task(format!("node {}: {error}", node_name(tables, task.node.as_ref()?))),
+            ))
+        }
         // The node has set these devices aside; other devices may work.
         TaskState::Rejected if task.status.lacks_devices => {
             Some((JobState::Pending, None, of_task(task.status.error.clone().unwrap_or_else(|| state.to_string()))))
@@ -264,6 +279,36 @@ fn trouble(tables: &Tables, job: &Job, task: &Task, several: bool) -> Option<Tas
         }
         _ => None,
     }
+}
+
+fn is_refused_by_node(task: &Task) -> bool {
+    task.status.job_phase() == Some(&JobPhase::Refused)
+}
+
+fn any_task(tables: &Tables, job: &Job, condition: impl Fn(&Task) -> bool) -> bool {
+    job.status.service.iter().flat_map(|service| tables.tasks_of(service)).any(|task| condition(task))
+}
+
+/// Returns the cause if an attempt ends in this state because one of its nodes has failed.
+fn node_failure(tables: &Tables, job: &Job, into: JobState) -> Option<EndCause> {
+    let is_hit = |task: &Task| match task.status.state {
+        TaskState::Orphaned => true,
+        TaskState::Failed => task.status.interrupted,
+        TaskState::Rejected => task.status.lacks_devices || is_refused_by_node(task),
+        _ => task.node.is_some() && tasks::is_lost(tables, task) || faulty(tables, task).is_some(),
+    };
+
+    let is_failure = into == JobState::Pending && any_task(tables, job, is_hit);
+    (is_failure && tables.protocol() >= Protocol::SHARED_LAB).then_some(EndCause::NodeFailure)
+}
+
+/// Returns whether any of an attempt's programs may have started.
+fn may_have_run(tables: &Tables, job: &Job) -> bool {
+    any_task(tables, job, |task| {
+        let is_held =
+            task.spec.job.as_ref().is_some_and(|job| job.waits_for_others) && task.job_orders.admission.is_none();
+        !is_held && !matches!(task.status.state, TaskState::Pending | TaskState::Rejected)
+    })
 }
 
 /// Returns whether a task could not get an image that another node had when the job was submitted.
@@ -284,7 +329,7 @@ fn asks_again(job: &Job, code: Option<i32>) -> bool {
 /// Counts an attempt that a node has rejected or could not take; `None` for one that ran.
 fn failed_starts(tables: &Tables, job: &Job, now: Timestamp) -> Option<FailedStarts> {
     let is_refused = |task: &Task| match task.status.state {
-        TaskState::Rejected => task.status.lacks_devices || lacks_image_of_peer(task),
+        TaskState::Rejected => task.status.lacks_devices || lacks_image_of_peer(task) || is_refused_by_node(task),
         state => state == TaskState::Pending && task.status.error.is_some(),
     };
     if !tables.tasks_of(job.status.service.as_ref()?).any(|task| is_refused(task)) {
@@ -296,18 +341,25 @@ fn failed_starts(tables: &Tables, job: &Job, now: Timestamp) -> Option<FailedSta
 /// Ends a job that no longer runs, or puts it back into the queue.
 fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) -> Result<(), StoreError> {
     let AttemptOutcome { into, code, reason, used } = ended;
+    let cause = if job.status.leaving.is_some() { job.status.end_cause } else { node_failure(tx, job, into) };
     let (into, reason) = match job.status.leaving {
-        // A cancelled job does not run again, even if it asks to.
-        Some(JobState::Cancelled) => (JobState::Cancelled, job.status.reason.clone()),
+        // A cancelled job does not run again, even if it asks to, and a preempted one keeps its reason.
+        Some(leaving @ (JobState::Cancelled | JobState::Pending)) => (leaving, job.status.reason.clone()),
         _ if asks_again(job, code) => (JobState::Pending, "it requested a requeue".to_owned()),
         Some(leaving) => (leaving, job.status.reason.clone()),
         None => (into, reason),
     };
     let once = job.spec.batch.as_ref().is_some_and(|batch| batch.once);
     let (failed_starts, report) = (failed_starts(tx, job, now), report::of_attempt(tx, job));
-    let is_hopeless = failed_starts.is_some_and(|failed| failed.count >= MAX_FAILED_STARTS);
+    let is_unstarted = failed_starts.is_some() && !may_have_run(tx, job);
+    let refused = job.status.refused_attempts.unwrap_or(0) + u32::from(is_unstarted);
+    let refused_attempts = (refused > 0 && tx.protocol() >= Protocol::SHARED_LAB).then_some(refused);
+
+    // A job outlasts any number of sick nodes.
+    let is_hopeless =
+        !any_task(tx, job, is_refused_by_node) && failed_starts.is_some_and(|failed| failed.count >= MAX_FAILED_STARTS);
     let (into, reason) = match into {
-        JobState::Pending if once => (JobState::Failed, format!("{reason}; it must not run twice")),
+        JobState::Pending if once && !is_unstarted => (JobState::Failed, format!("{reason}; it must not run twice")),
         JobState::Pending if is_hopeless => {
             (JobState::Failed, format!("it could not be started in {MAX_FAILED_STARTS} attempts: {reason}"))
         }
@@ -318,17 +370,22 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
     };
     tx.modify::<Job>(&job.id, |job| {
         job.status.used.add(&used);
+        job.status.end_cause = cause;
+        job.status.stops_at = None;
+        job.status.refused_attempts = refused_attempts;
         (job.status.failed_starts, job.status.report) = (failed_starts, report);
     })?;
     let again = match into {
         JobState::Pending => true,
-        JobState::Failed => job.status.attempts <= job.spec.retries && !once,
+        JobState::Failed if is_unstarted => job.status.attempts <= job.spec.retries && !once,
+        JobState::Failed => job.status.attempts.saturating_sub(refused) <= job.spec.retries && !once,
         _ => false,
     };
     if !again {
         return close_with_usage(tx, job, AttemptOutcome { into, code, reason, used }, now);
     }
     count(tx, job, now, used, false)?;
+    jobs::history::record(tx, &job.id, into, code)?;
     let kept = jobs::checkpoint_result(tx, job);
     drop_service(tx, job)?;
     tx.modify::<Job>(&job.id, |job| {

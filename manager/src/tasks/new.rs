@@ -87,6 +87,8 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        job_orders: Default::default(),
+        freeze: None,
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,

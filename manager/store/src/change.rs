@@ -102,6 +102,8 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         devices,
         signal,
         checkpoint_on_stop,
+        job_orders,
+        freeze,
         replaces,
         rejected_on,
         is_on_trial,
@@ -116,7 +118,9 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *start_after == before.start_after
         && *restarts == before.restarts
         && *signal == before.signal
+        && *job_orders == before.job_orders
         && *checkpoint_on_stop == before.checkpoint_on_stop
+        && *freeze == before.freeze
         && *addresses == before.addresses
         && *devices == before.devices
         && *spec_hash == before.spec_hash

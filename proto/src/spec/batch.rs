@@ -23,6 +23,13 @@ pub struct JobBatch {
     /// the home directory is taken from an unprivileged user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub submitter: Option<RunAs>,
+    /// The script and its steps do not get `RANK` and the other variables by which a program would take itself for a
+    /// task of a launcher, unless Slurm sets them too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_rank_variables: bool,
+    /// The job is cancelled if the `srun` or `salloc` that has submitted it disappears.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub attended: bool,
 }
 
 impl JobBatch {
@@ -63,6 +70,9 @@ impl JobBatch {
     pub const SOCKET_DIR: &str = "/.hoist/run";
     /// The directory in a node's run root that is mounted at [`Self::SOCKET_DIR`].
     pub const NODE_SOCKET_DIR: &str = "job-commands";
+    /// The variable with a step's default number of tasks. Only attempts whose helpers all accept steps from outside
+    /// the job, and input from other nodes, have it.
+    pub const STEP_TASKS_VARIABLE: &str = "HOIST_STEP_TASKS";
     /// The exit code with which a job asks to be requeued.
     pub const REQUEUE_EXIT_CODE: i32 = 213;
     /// The signal that notifies the helper binary that the job is close to its time limit; the helper knows which
@@ -111,10 +121,16 @@ pub struct QueueNode {
     /// Resources that the node's jobs use.
     pub taken_nano_cpus: u64,
     pub taken_memory: u64,
+    /// The idle GPUs, as `KIND=NAME`, that cannot be used because jobs hold the whole node, its CPUs or its memory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blocked_gpus: Vec<String>,
     /// Number of jobs that run on the node.
     pub jobs: u32,
     /// Names of the partitions that the node belongs to.
     pub partitions: Vec<String>,
+    /// Names of the reservations that contain the node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reservations: Vec<String>,
     /// Names of the node's labels with the value `true`, which `--constraint` of Slurm refers to.
     pub features: Vec<String>,
     /// The node's devices by Slurm's names, such as `gpu:h200`.

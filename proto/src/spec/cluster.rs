@@ -189,6 +189,9 @@ pub struct NodeStatus {
     /// Whether its machine was a member at a recovery, so that its disk may know of restores that the records lack.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_in_recovery: bool,
+    /// Set while the node is set aside: it gets no new jobs, whatever its availability.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Box<super::NodeFault>>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

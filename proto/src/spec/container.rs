@@ -90,6 +90,8 @@ pub struct ContainerSpec {
     /// Set for jobs of unprivileged users: takes precedence over every other setting of the user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_as: Option<RunAs>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Box<super::JobIsolation>>,
     /// Settings that are stored only so that clients can read them again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub noted: Option<StoredClientSettings>,

@@ -34,9 +34,12 @@ fn is_left_out(spec: &Arc<JobSpec>) -> bool {
 }
 
 impl Job {
-    /// Returns when the job reaches its time limit, if it is running and has one.
+    /// Returns when the job reaches its time limit, if it is running and has one. While it is suspended, that is unknown.
     pub fn ends_by(&self) -> Option<Timestamp> {
-        self.status.started?.checked_add(self.spec.time_limit?).ok()
+        let suspended = self.status.suspension.unwrap_or_default().earlier;
+        let started = self.status.started.filter(|_| !self.is_suspended())?;
+
+        started.checked_add(self.spec.time_limit?.saturating_add(suspended)).ok()
     }
 
     /// Returns the number that only this job has. Jobs of arrays that an earlier release created have none.
@@ -156,6 +159,21 @@ pub struct JobSpec {
     /// Set if the job holds resources for a replica of a service. Only the queue creates such jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<super::ReplicaSlot>,
+    /// The job may run beyond its quotas, and then gives way to jobs that are within theirs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub preemptible: bool,
+    /// The size of each task's scratch space in bytes; `None` is the partition's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scratch: Option<u64>,
+    /// The least scratch space that each task needs, in bytes. It raises a lower default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_scratch: Option<u64>,
+    /// Each task gets all memory of its node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_memory: bool,
+    /// Only the queue sets this. The jobs of root and of earlier releases have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login: Option<super::JobLogin>,
 }
 
 /// Where a job's checkpoints are stored.
@@ -253,6 +271,9 @@ pub struct JobStatus {
     pub wait_cause: Option<WaitCause>,
     /// The job does not start until it is released.
     pub held: bool,
+    /// Only an admin can release the job.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub held_by_admin: bool,
     /// The job's expected start time, as of the last scheduling pass.
     pub expected: Option<Timestamp>,
     pub started: Option<Timestamp>,
@@ -263,6 +284,12 @@ pub struct JobStatus {
     /// Why the previous attempt ended, as shown to users.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub before: String,
+    /// The last few attempts before the latest one, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<super::EarlierAttempt>,
+    /// Set once the latest attempt has been suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspension: Option<super::JobSuspension>,
     /// The service that the job's tasks belong to, while it runs and afterwards.
     pub service: Option<ServiceId>,
     /// The node of each task, by rank.
@@ -275,6 +302,15 @@ pub struct JobStatus {
     pub warned: bool,
     /// The state that the job changes to once its containers have stopped.
     pub leaving: Option<JobState>,
+    /// When the containers of a job that has been told to give way are stopped; until then they run on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stops_at: Option<Timestamp>,
+    /// How many of the attempts their nodes could not start. They do not count as retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_attempts: Option<u32>,
+    /// What ends or has ended the latest attempt, if the state does not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_cause: Option<EndCause>,
     /// The checkpoint from which the job continues when it starts again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<String>,
@@ -286,6 +322,12 @@ pub struct JobStatus {
     pub checkpoint_said: String,
     /// Device milliseconds that the recorded usage already contains.
     pub counted: u64,
+    /// What the latest attempt is charged, if that is more than the job has requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub charge: Option<Box<super::JobCharge>>,
+    /// Whether the latest attempt is preemptible, and runs beyond a quota.
+    #[serde(skip_serializing_if = "super::JobStanding::is_regular")]
+    pub standing: super::JobStanding,
     /// Since when the job's device utilisation has been below the partition's threshold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<Timestamp>,
@@ -311,6 +353,18 @@ pub struct JobStatus {
     pub allocation: Option<Box<super::ReplicaAllocation>>,
 }
 
+/// What has ended an attempt of a job from outside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EndCause {
+    Preempted,
+    /// Its node went down, or could not start it.
+    NodeFailure,
+    /// A cause that only a later release knows.
+    #[serde(other)]
+    Unknown,
+}
+
 /// Attempts that failed before the job ran.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedStarts {
@@ -333,6 +387,8 @@ pub enum WaitCause {
     Quota,
     /// The job is running, but its node is down.
     NodeDown,
+    /// Its owner cannot be looked up, or may no longer run it.
+    Owner,
     /// A cause that only a later release knows.
     #[serde(other)]
     Unknown,
@@ -382,6 +438,9 @@ pub struct Queue {
     /// How many jobs of arrays have got a number of their own.
     #[serde(default)]
     pub array_jobs: u64,
+    /// The host keys of sessions are derived from this. It is never shown to callers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_key_secret: Option<String>,
     /// Usage of each account, one row per day.
     pub used: Vec<UsageRow>,
     /// Usage that counts against fair share: device milliseconds that decay over time, by user and project.
@@ -389,6 +448,9 @@ pub struct Queue {
     /// Recurring jobs, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub crons: BTreeMap<String, RecurringJob>,
+    /// The users of the queue, by the names that their jobs have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub owners: BTreeMap<String, super::KnownUser>,
 }
 
 /// A recurring job.
@@ -398,6 +460,9 @@ pub struct RecurringJob {
     pub user: String,
     pub uid: Option<u32>,
     pub paused: bool,
+    /// Only an admin can resume it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused_by_admin: bool,
     pub created: Timestamp,
     /// The next time at which a job is created; `None` while paused.
     pub next: Option<Timestamp>,
@@ -435,6 +500,9 @@ pub struct UsageRow {
     pub jobs: u64,
     pub device_millis: u64,
     pub cpu_millis: u64,
+    /// The part of `device_millis` that budgets leave out: that of preemptible jobs, and that of an earlier period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exempt_millis: Option<u64>,
     /// The model of the jobs' devices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
@@ -479,6 +547,12 @@ pub struct JobChange {
     pub begin: Option<Timestamp>,
     pub deadline: Option<Timestamp>,
     pub retries: Option<u32>,
+    /// Seconds to add to each job's time limit, or to take from it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_shift: Option<i64>,
+    /// Maximum number of the array's jobs that run at once; 0 means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at_once: Option<u32>,
 }
 
 impl JobChange {
@@ -520,6 +594,9 @@ pub struct QueueCaller {
     pub run_as: Option<RunAs>,
     /// The job that makes the request for its owner.
     pub job: Option<JobId>,
+    pub account: super::CallerAccount,
+    /// What the caller's jobs record about their submission.
+    pub login: Option<super::JobLogin>,
 }
 
 /// The maximum number of jobs in an array.

@@ -18,6 +18,9 @@ pub struct QueueSpec {
     pub reservations: Vec<ReservationSpec>,
     /// The half-life of recorded usage, in hours.
     pub half_life_hours: Hours,
+    /// The period of all `device_hours`; `None` means a month.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub budget_period: Option<super::BudgetPeriod>,
     /// A waiting job gains one step of priority per this many hours; 0 means never.
     pub aging_hours: Hours,
     /// Ended jobs are removed after this many hours.
@@ -42,6 +45,9 @@ pub struct QueueSpec {
     /// Unprivileged users can submit jobs, which run with their own rights.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unprivileged: bool,
+    /// Unprivileged users see whose jobs wait and run, and with which resources.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub public_queue: bool,
 }
 
 impl Default for QueueSpec {
@@ -52,6 +58,7 @@ impl Default for QueueSpec {
             projects: BTreeMap::new(),
             reservations: Vec::new(),
             half_life_hours: Hours::new(7 * 24),
+            budget_period: None,
             aging_hours: Hours::new(24),
             keep_hours: Hours::new(7 * 24),
             node_grace_seconds: None,
@@ -61,6 +68,7 @@ impl Default for QueueSpec {
             max_tasks: None,
             workers: false,
             unprivileged: false,
+            public_queue: false,
         }
     }
 }
@@ -75,15 +83,25 @@ impl QueueSpec {
         AccountSpec::combine(self.users.get(name), defaults)
     }
 
+    /// Does the same for a user whom several entries can name. For each setting, the first entry that has it counts.
+    pub fn user_by_names(&self, names: &[String]) -> AccountSpec {
+        let entries = names.iter().filter_map(|name| self.users.get(name));
+        entries.rfold(self.user(Self::EVERYONE), |defaults, entry| AccountSpec::combine(Some(entry), Some(&defaults)))
+    }
+
+    /// Returns the Unix groups that the rules name, without the `@`.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        let members = self.projects.values().flat_map(|project| project.members.iter().flatten());
+        let admitted = self.partitions.iter().flat_map(|partition| &partition.users);
+        let booked = self.reservations.iter().flat_map(|reservation| &reservation.users);
+
+        let names = self.users.keys().chain(&self.admins).chain(members).chain(admitted).chain(booked);
+        names.filter_map(|name| name.strip_prefix('@'))
+    }
+
     /// Returns the settings that apply to a project.
     pub fn project(&self, name: &str) -> AccountSpec {
         AccountSpec::combine(self.projects.get(name), self.projects.get(Self::EVERYONE))
-    }
-
-    /// Returns the projects that the rules name and that a user may charge.
-    pub fn projects_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a str> {
-        let named = self.projects.iter().filter(|(name, _)| *name != Self::EVERYONE);
-        named.filter(move |(_, project)| project.admits(user)).map(|(name, _)| name.as_str())
     }
 
     /// Returns whether any time is not a whole number of its unit.
@@ -138,6 +156,9 @@ pub struct PartitionSpec {
     /// Variables of every job that does not set them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub environment: BTreeMap<String, String>,
+    /// Jobs of Slurm's commands get `RANK`, `WORLD_SIZE` and the like, as those of `hoist job` do.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rank_variables: bool,
     /// The network of Slurm scripts that choose none; `None` is the node's for a script on one node or on the node's
     /// files, and a private one for others.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -150,6 +171,43 @@ pub struct PartitionSpec {
     /// The CPUs of jobs that request GPUs but no CPUs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpus_per_gpu: Option<u32>,
+    /// Shell commands that run on a node as the daemon's user: before each task, after it, and at an interval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prolog: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epilog: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_check_interval_seconds: Option<u32>,
+    /// The time limit of each of these commands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub script_timeout_seconds: Option<u32>,
+    /// No node is set aside for lacking a directory of the partition's jobs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skip_directory_checks: bool,
+    /// The scratch space of jobs that request none, and the most that they can request, such as `100g`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_scratch: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_scratch: Option<String>,
+    /// Files in `/tmp` and `/var/tmp` outlive their jobs. On the node's files, all jobs share these directories.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_tmp: bool,
+    /// Jobs must leave `cpus_per_gpu` and `memory_per_gpu` for each GPU of a node that they do not hold.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reserve_for_gpus: bool,
+    /// Its jobs come before those of partitions with a lower priority; `None` means 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i32>,
+    /// Whether all or none of its jobs are preemptible; `None` leaves that to each job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preemptible: Option<bool>,
+    /// The limits for all of its jobs together, and for those of each user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota: Option<super::PartitionQuota>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_quota: Option<super::PartitionQuota>,
 }
 
 /// The network in which a Slurm script runs.
@@ -183,6 +241,11 @@ pub struct AccountSpec {
     pub devices: Option<u32>,
     pub jobs: Option<u32>,
     pub device_hours: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpus: Option<u32>,
+    /// A size such as `256g`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<String>,
     /// For a user: the project of jobs that name none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
@@ -195,6 +258,9 @@ pub struct AccountSpec {
     /// For a user: the maximum size of the files that their sessions keep, such as `50g`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_files: Option<String>,
+    /// For a user: the longest time for which their sessions may be idle, such as `4h`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_idle: Option<String>,
     /// For a project: the users who may charge it; `None` means everyone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
@@ -208,9 +274,12 @@ impl AccountSpec {
             devices: own.devices.or(defaults.devices),
             jobs: own.jobs.or(defaults.jobs),
             device_hours: own.device_hours.or(defaults.device_hours),
+            cpus: own.cpus.or(defaults.cpus),
+            memory: own.memory.or(defaults.memory),
             project: own.project.or(defaults.project),
             max_priority: own.max_priority.or(defaults.max_priority),
             sessions: own.sessions.or(defaults.sessions),
+            session_idle: own.session_idle.or(defaults.session_idle),
             session_files: own.session_files.or(defaults.session_files),
             members: own.members,
         }

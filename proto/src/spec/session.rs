@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{JobResources, RunAs};
+use super::{DeviceRequest, JobResources, RunAs};
 use crate::id::{JobId, NodeId, ServiceId, TaskId};
 
 /// The settings that make a job a session.
@@ -24,6 +24,30 @@ impl SessionSpec {
     pub const HELPER: &str = "/.hoist/bin/hoist-session";
     /// How long a session runs if its owner's sessions store more than they may: enough to delete files.
     pub const CLEANUP_TIME: Duration = Duration::from_secs(15 * 60);
+    /// The idle time of a session whose owner has not chosen one. The queue's rules may shorten it.
+    pub const DEFAULT_IDLE: Duration = Duration::from_secs(3600);
+}
+
+/// New settings for a session; `None` keeps one as it is.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SessionChange {
+    /// Replaces its requests for GPUs.
+    pub gpus: Option<Vec<DeviceRequest>>,
+    /// Zero means the partition's default, as it does for `memory`.
+    pub nano_cpus: Option<u64>,
+    pub memory: Option<u64>,
+    /// Zero means the partition's maximum.
+    pub time_limit: Option<Duration>,
+    /// Zero means never.
+    pub idle: Option<Duration>,
+    pub partition: Option<String>,
+}
+
+/// The secret from which the SSH host keys of one user's sessions are derived.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionHostKey {
+    pub seed: [u8; 32],
 }
 
 /// The container that has a session's files. It is kept until the next one has a copy of them.

@@ -64,6 +64,11 @@ pub struct Task {
     /// managers only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checkpoint_on_stop: bool,
+    #[serde(default, skip_serializing_if = "super::JobOrders::is_empty")]
+    pub job_orders: super::JobOrders,
+    /// Set once the task's job has been suspended. Written by managers only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<super::TaskFreeze>,
     /// The task of the same slot whose node was down when this one was created. It may still be running there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<TaskId>,
@@ -168,6 +173,8 @@ pub struct TaskSpec {
     /// too. Only set in tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shared_paths: Vec<SharedPath>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Box<super::JobTaskSpec>>,
 }
 
 /// The files of a project's secrets and configs, which are read again whenever a container starts on their node.
@@ -397,6 +404,8 @@ pub struct TaskStatus {
     /// What the container of a job has used, once it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Box<super::RunReport>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Box<super::JobTaskStatus>>,
 }
 
 impl TaskStatus {

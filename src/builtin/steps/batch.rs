@@ -2,7 +2,6 @@
 //! started, and writes the output files.
 
 use std::{
-    env,
     ffi::OsString,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
@@ -11,11 +10,10 @@ use std::{
 };
 
 use super::{
-    mpi,
     names::FilenamePlaceholders,
     notice,
     output::OutputCapture,
-    remote, shell,
+    remote, scratch, shell,
     sys::{self, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM},
 };
 
@@ -77,9 +75,8 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
     sys::block_signals();
     sys::adopt_orphans();
     shell::inherit_limits();
-    if let Some(dir) = options.begin_in.as_ref().filter(|_| env::current_dir().is_ok_and(|dir| dir == Path::new("/"))) {
-        // On a node without this directory, start in the image's working directory.
-        let _ = env::set_current_dir(dir);
+    if let Some(dir) = &options.begin_in {
+        shell::begin_in(dir);
     }
     if remote::is_needed() {
         remote::listen()?;
@@ -88,20 +85,28 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
     let names = FilenamePlaceholders::of_environment();
     // If every task runs the script, only the first one may truncate the file.
     let append = options.append || names.task > 0;
-    let path = |pattern: &Option<String>| pattern.as_ref().map(|pattern| PathBuf::from(names.fill(pattern)));
+    // The files of an `srun` that has submitted the job are those of its step.
+    let is_for_step = super::variable("HOIST_STEP_WRITES_FILES").is_some();
+    let path = |pattern: &Option<String>| Some(PathBuf::from(names.fill(pattern.as_ref().filter(|_| !is_for_step)?)));
     let (output, error) = (path(&options.output), path(&options.error));
     let (script, arguments) = options.command.split_first().ok_or("the script is missing")?;
     let started = |program: &[OsString]| -> io::Result<(u32, OutputCapture)> {
         let mut command = Command::new(&program[0]);
-        command.args(&program[1..]).args(arguments).env("HOIST_BATCH_PID", std::process::id().to_string());
-        let inherited = shell::variables();
-        command.envs(mpi::interfaces::default_variable(Path::new(script), &inherited)).envs(inherited);
+        shell::set_environment(command.args(&program[1..]).args(arguments), shell::VariableSource::Submitter);
+        command.env("HOIST_BATCH_PID", std::process::id().to_string());
+        if is_for_step {
+            command.envs(options.output.iter().map(|pattern| ("HOIST_STEP_OUTPUT", pattern)));
+            command.envs(options.error.iter().map(|pattern| ("HOIST_STEP_ERROR", pattern)));
+        }
         if let Some(input) = &options.input {
             command.stdin(Stdio::from(std::fs::File::open(input)?));
         }
         let mut capture = OutputCapture::attach(&mut command, output.as_deref(), error.as_deref(), append)?;
-        sys::unblock_signals_for(&mut command);
-        let child = command.spawn()?;
+        if let Some(warning) = super::variable("HOIST_WANTS_ROOT").and_then(|_| shell::remap_root_warning()) {
+            eprintln!("hoist-batch: {warning}");
+            capture.write_to_file(&format!("hoist-batch: {warning}"));
+        }
+        let child = sys::spawn_task(&mut command)?;
         drop(command);
         capture.start();
         Ok((child.id(), capture))
@@ -167,16 +172,23 @@ impl JobProcesses {
             match signal {
                 None | Some(SIGCHLD) => {}
                 Some(TIME_WARNING_SIGNAL) => early = Some((self.options.warning, self.options.warns_script)),
+                Some(cause) if notice::is_cause(cause) => notice::write_stop(capture, Some(cause)),
                 Some(REQUEUE_SIGNAL) if self.main.is_some() => {
+                    notice::write_stop(capture, Some(notice::REQUEUE));
                     (again, stopping) = (true, true);
                     deadline = Some(Instant::now() + REQUEUE_GRACE_PERIOD);
+                    self.end();
+                }
+                Some(scratch::EXCEEDED_SIGNAL) => {
+                    capture.write_to_file(scratch::EXCEEDED_NOTICE);
+                    stopping = true;
                     self.end();
                 }
                 // A key was pressed at the job's terminal: the programs have received the signal as well.
                 Some(SIGINT | SIGQUIT) if io::stdin().is_terminal() => {}
                 Some(SIGTERM | SIGINT | SIGQUIT) => {
                     if !stopping {
-                        capture.write_to_file(&notice::stopped());
+                        notice::write_stop(capture, None);
                     }
                     stopping = true;
                     self.end();
@@ -184,9 +196,12 @@ impl JobProcesses {
                 Some(other) => early = Some((other, false)),
             }
             early = early.take_if(|(signal, script)| !self.warn(*signal, *script));
+            if stopping {
+                hang_up_idle_shells();
+            }
             let over = deadline.is_some_and(|deadline| deadline <= Instant::now());
             let script_ended = ended.is_some() || self.main.is_none() && stopping;
-            if over || script_ended && (!stopping || sys::descendants().is_empty()) {
+            if over || script_ended && (!stopping || sys::job_processes().is_empty()) {
                 // A script may end right after `scontrol requeue`, whose signal is then delivered after SIGCHLD.
                 while let Some(signal) = sys::next_signal(Duration::ZERO) {
                     again |= signal == REQUEUE_SIGNAL && self.main.is_some();
@@ -235,10 +250,18 @@ impl JobProcesses {
     }
 }
 
+/// Ends the interactive shells whose programs have exited. They ignore SIGTERM, and would hold the job's resources.
+fn hang_up_idle_shells() {
+    let all = sys::job_processes();
+    let shells = all.iter().filter(|process| process.name.ends_with("sh") && sys::controls_jobs(process.pid));
+    let idle = shells.filter(|shell| all.iter().all(|process| process.parent != shell.pid));
+    idle.for_each(|shell| sys::send(shell.pid, SIGHUP));
+}
+
 /// Returns the processes that receive signals. This excludes an `srun` that waits for its tasks, because the tasks
 /// receive the signals directly.
 fn targets() -> Vec<i32> {
-    let all = sys::descendants();
+    let all = sys::job_processes();
     let waits = |pid: i32| all.iter().any(|process| process.parent == pid);
     all.iter().filter(|process| process.name != "srun" || !waits(process.pid)).map(|process| process.pid).collect()
 }

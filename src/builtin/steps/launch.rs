@@ -6,7 +6,8 @@ use std::{
     fs::File,
     io::{self, BufRead, BufReader, Write},
     net::{IpAddr, Ipv4Addr},
-    path::{Path, PathBuf},
+    os::unix::process::CommandExt,
+    path::PathBuf,
     process::{Command, Stdio},
     sync::{
         Arc, Mutex, PoisonError,
@@ -17,13 +18,28 @@ use std::{
 };
 
 use super::{
+    input::{self, InputChoice, TaskInput},
     mpi::{self, MpiServers},
     names::FilenamePlaceholders,
     output,
-    remote::{RemoteTask, RemoteTaskEvent},
-    sys::{self, ExitStatus, SIGCHLD, SIGKILL, SIGTERM},
+    remote::{self, RemoteInput, RemoteTask, RemoteTaskEvent},
+    sys::{self, ExitStatus, SIGCHLD, SIGKILL, SIGPIPE, SIGTERM},
     task::StepTask,
+    terminal::RawTerminal,
 };
+
+/// Marks a step of `--pty`. It holds no resources, so the steps that its shell starts take their own.
+pub const SHELL_STEP_VARIABLE: &str = "HOIST_SHELL_STEP";
+
+/// Which tasks of a step run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepMode {
+    AllTasks,
+    /// Only the first one, with this process's terminal.
+    Terminal,
+    /// The same, if there is no terminal.
+    FirstTask,
+}
 
 /// A command and the tasks that run it.
 #[derive(Debug)]
@@ -37,7 +53,9 @@ pub struct JobStep {
     pub serves_mpi: bool,
     pub output: Option<String>,
     pub error: Option<String>,
-    pub input: Option<PathBuf>,
+    pub input: InputChoice,
+    pub mode: StepMode,
+    pub name: Option<String>,
     pub dir: Option<PathBuf>,
     pub export: Option<String>,
     pub append: bool,
@@ -152,6 +170,20 @@ const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Runs all tasks and returns the highest exit code.
 pub fn run(step: &JobStep) -> Result<u8, String> {
+    let launcher = step.launcher_address();
+    let tasks = if step.mode == StepMode::AllTasks { &step.tasks[..] } else { &step.tasks[..1] };
+    if step.mode != StepMode::AllTasks && (tasks[0].is_here || !remote::takes_input()) {
+        // The program replaces this process, because the terminal belongs to the job.
+        let mut command = step.command_here(&tasks[0], launcher, None);
+        command.env("SLURM_TASK_PID", std::process::id().to_string());
+        return Err(cannot_start(&step.command[0], &command.exec()));
+    }
+
+    let inputs = input::of_tasks(&step.input, tasks, |pattern, task| step.names(task).fill(pattern).into());
+    let inputs = inputs.map_err(|error| format!("cannot open the input: {error}"))?;
+    let raw = (step.mode == StepMode::Terminal).then(RawTerminal::enter).transpose();
+    let _raw = raw.map_err(|error| format!("cannot use the terminal: {error}"))?;
+
     let (tell, news) = mpsc::channel::<TaskExit>();
     let mut files = OutputFiles::default();
     let mut running = Vec::new();
@@ -160,13 +192,14 @@ pub fn run(step: &JobStep) -> Result<u8, String> {
     sys::block_signals();
     let mpi = step.serves_mpi.then(|| MpiServers::start(&step.tasks, &step.nodes)).transpose();
     let mpi = mpi.map_err(|error| format!("cannot serve MPI: {error}; with --mpi=none the step runs without it"))?;
-    for task in &step.tasks {
+    for (task, input) in tasks.iter().zip(inputs) {
         let streams = step.streams(task, &mut files)?;
         let begun = if task.is_here {
-            let started = step.start_here(task, streams, mpi.as_ref(), &mut threads);
+            let started =
+                JobStep::start_here(step.command_here(task, launcher, mpi.as_ref()), input, streams, &mut threads);
             started.map_err(|error| cannot_start(&step.command[0], &error))
         } else {
-            step.start_there(task, streams, mpi.as_ref(), &tell, &mut threads)
+            step.start_there(task, input, streams, mpi.as_ref(), &tell, &mut threads)
         };
         match begun {
             Ok(one) => running.push((task.rank, one)),
@@ -198,7 +231,7 @@ fn wait(
             let task = running.iter().find(|(_, one)| matches!(one, RunningTask::Here(child) if *child == pid));
             ended.extend(task.map(|(rank, _)| (*rank, Ok(status))));
         }
-        if let Some(signal) = signal.filter(|signal| *signal != SIGCHLD) {
+        if let Some(signal) = signal.filter(|signal| ![SIGCHLD, SIGPIPE].contains(signal)) {
             running.iter_mut().for_each(|(_, one)| one.signal(signal));
         }
         for (rank, how) in ended {
@@ -229,13 +262,26 @@ fn wait(
 }
 
 impl JobStep {
-    fn streams(&self, task: &StepTask, files: &mut OutputFiles) -> Result<TaskStreams, String> {
-        let names = FilenamePlaceholders {
+    /// Returns the address at which all tasks reach this process.
+    fn launcher_address(&self) -> IpAddr {
+        let other = self.tasks.iter().find(|task| !task.is_here).and_then(|task| self.nodes.get(task.node as usize));
+        other.and_then(|host| remote::address_towards(host).ok()).unwrap_or(Ipv4Addr::LOCALHOST.into())
+    }
+
+    fn names(&self, task: &StepTask) -> FilenamePlaceholders {
+        let own = FilenamePlaceholders::of_environment();
+        let other_node = self.nodes.get(task.node as usize).filter(|_| !task.is_here);
+        FilenamePlaceholders {
             step: Some(self.number),
             task: task.rank,
             node_index: task.node_in_step,
-            ..FilenamePlaceholders::of_environment()
-        };
+            node: other_node.and_then(|name| name.split('.').next()).map_or(own.node, str::to_owned),
+            ..own
+        }
+    }
+
+    fn streams(&self, task: &StepTask, files: &mut OutputFiles) -> Result<TaskStreams, String> {
+        let names = self.names(task);
         // `all` and `none` are keywords, not file names.
         let path = |pattern: &Option<String>| {
             let pattern = pattern.as_deref().filter(|pattern| *pattern != "all")?;
@@ -250,13 +296,18 @@ impl JobStep {
 
     /// Returns the variables of a task: those of this process that `--export` allows, and the task's own. `mpi` has
     /// the address at which the task reaches this process.
-    fn environment(&self, task: &StepTask, mpi: Option<(&MpiServers, IpAddr)>) -> Vec<(OsString, OsString)> {
+    fn environment(
+        &self,
+        task: &StepTask,
+        launcher: IpAddr,
+        mpi: Option<(&MpiServers, IpAddr)>,
+    ) -> Vec<(OsString, OsString)> {
         let mut all: Vec<(OsString, OsString)> = env::vars_os().collect();
         let words: Vec<&str> = self.export.as_deref().unwrap_or("ALL").split(',').collect();
         if !words.contains(&"ALL") {
             // Keep the variables that a container needs.
             let stays = |name: &str| {
-                ["SLURM", "HOIST_", "NVIDIA_", "CUDA_VISIBLE_", "PATH", "HOME", "MASTER_"]
+                ["SLURM", "HOIST_", "NVIDIA_", "CUDA_VISIBLE_", "PATH", "HOME", "MASTER_", "TMPDIR"]
                     .iter()
                     .any(|begin| name.starts_with(begin))
             };
@@ -266,36 +317,45 @@ impl JobStep {
         all.extend(missing.map(|(name, value)| (name.into(), value.into())));
         let given = words.iter().filter_map(|word| word.split_once('='));
         let mut more: Vec<(String, String)> = given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        more.extend(task.variables(self.tasks.len(), self.number, &self.nodes));
+        more.extend(task.variables(&self.tasks, self.number, &self.nodes, launcher));
+        more.extend(self.name.clone().map(|name| ("SLURM_JOB_NAME".to_owned(), name)));
+        more.extend((self.mode != StepMode::AllTasks).then(|| (SHELL_STEP_VARIABLE.to_owned(), "1".to_owned())));
         more.extend(self.cpus.map(|cpus| ("SLURM_CPUS_PER_TASK".to_owned(), cpus.to_string())));
         more.extend(mpi.into_iter().flat_map(|(servers, address)| servers.variables(task, address)));
         // These describe the enclosing step, if there is one.
-        all.retain(|(name, _)| !INHERITED_MPI_VARIABLES.iter().any(|inherited| name == inherited));
+        all.retain(|(name, _)| {
+            name != SHELL_STEP_VARIABLE && !INHERITED_MPI_VARIABLES.iter().any(|inherited| name == inherited)
+        });
         all.retain(|(name, _)| more.iter().all(|(other, _)| name != other.as_str()));
         all.extend(more.into_iter().map(|(name, value)| (name.into(), value.into())));
         all
     }
 
-    fn start_here(
-        &self,
-        task: &StepTask,
-        streams: TaskStreams,
-        mpi: Option<&MpiServers>,
-        threads: &mut Vec<thread::JoinHandle<()>>,
-    ) -> io::Result<RunningTask> {
+    fn command_here(&self, task: &StepTask, launcher: IpAddr, mpi: Option<&MpiServers>) -> Command {
         let mut command = Command::new(&self.command[0]);
-        let variables = self.environment(task, mpi.map(|servers| (servers, Ipv4Addr::LOCALHOST.into())));
+        let variables = self.environment(task, launcher, mpi.map(|servers| (servers, Ipv4Addr::LOCALHOST.into())));
         command.args(&self.command[1..]).env_clear().envs(variables);
-        let _pmi = mpi::connect_task(&mut command)?;
         if let Some(dir) = &self.dir {
             command.current_dir(dir);
         }
-        match &self.input {
-            Some(path) => drop(command.stdin(File::open(path)?)),
-            // Only the first task reads this process's input.
-            None if task.rank > 0 => drop(command.stdin(Stdio::null())),
-            None => {}
+        command
+    }
+
+    fn start_here(
+        mut command: Command,
+        input: TaskInput,
+        streams: TaskStreams,
+        threads: &mut Vec<thread::JoinHandle<()>>,
+    ) -> io::Result<RunningTask> {
+        if let Some(dir) = command.get_current_dir().filter(|dir| !dir.is_dir()) {
+            return Err(io::Error::other(format!("the job has no directory {}", dir.display())));
         }
+        let _pmi = mpi::connect_task(&mut command)?;
+        command.stdin(match &input {
+            TaskInput::Empty => Stdio::null(),
+            TaskInput::Own(file) => file.try_clone()?.into(),
+            TaskInput::Shared(_) => Stdio::piped(),
+        });
         if streams.label.is_some() {
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
         } else {
@@ -308,8 +368,10 @@ impl JobStep {
                 command.stderr(own(file)?);
             }
         }
-        sys::unblock_signals_for(&mut command);
-        let mut child = command.spawn()?;
+        let mut child = sys::spawn_task(&mut command)?;
+        if let Some(pipe) = child.stdin.take() {
+            input.feed(pipe);
+        }
         let streams = Arc::new(streams);
         if let Some(out) = child.stdout.take() {
             let streams = streams.clone();
@@ -324,13 +386,19 @@ impl JobStep {
     fn start_there(
         &self,
         task: &StepTask,
+        input: TaskInput,
         streams: TaskStreams,
         mpi: Option<&MpiServers>,
         tell: &Sender<TaskExit>,
         threads: &mut Vec<thread::JoinHandle<()>>,
     ) -> Result<RunningTask, String> {
         let host = self.nodes.get(task.node as usize).cloned().unwrap_or_default();
-        let dir = self.dir.clone().or_else(|| env::current_dir().ok()).unwrap_or_else(|| Path::new("/").to_owned());
+        let dir = env::current_dir().unwrap_or_else(|_| "/".into()).join(self.dir.clone().unwrap_or_default());
+        let kind = match input {
+            _ if self.mode == StepMode::Terminal => RemoteInput::Terminal,
+            TaskInput::Own(_) | TaskInput::Shared(_) if remote::takes_input() => RemoteInput::Pipe,
+            _ => RemoteInput::Empty,
+        };
         let join = |(name, value): (OsString, OsString)| {
             let mut variable = name;
             variable.push("=");
@@ -340,12 +408,15 @@ impl JobStep {
         let start = || {
             let mut remote = RemoteTask::connect(&host)?;
             let address = remote.local_address()?;
-            let variables = self.environment(task, mpi.map(|servers| (servers, address)));
-            remote.start(dir.as_os_str(), &self.command, &variables.into_iter().map(join).collect::<Vec<_>>())?;
+            let variables = self.environment(task, address, mpi.map(|servers| (servers, address)));
+            remote.start(dir.as_os_str(), kind, &self.command, &variables.into_iter().map(join).collect::<Vec<_>>())?;
             io::Result::Ok(remote)
         };
         let remote = start().map_err(|error| format!("cannot reach the job's node {host}: {error}"))?;
         let mut answers = remote.try_clone().map_err(|error| error.to_string())?;
+        if kind != RemoteInput::Empty {
+            input.feed(answers.input());
+        }
         let (rank, tell) = (task.rank, tell.clone());
         threads.push(thread::spawn(move || {
             // Frames can end anywhere, so reassemble the lines first.

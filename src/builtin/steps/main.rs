@@ -8,12 +8,16 @@
 //! srun [OPTIONS] COMMAND [ARG...]              runs a command on each of the job's tasks
 //! scontrol show hostnames | requeue | …        answers a script's questions about its own job
 //! sbatch, squeue, …                            ask the queue, as the job's owner
+//! hoist-network COMMAND [ARG...]               runs a command with the node's settings for MPI and NCCL
 //! hoist-session shell | sftp | …               starts the programs of an interactive session
 //! ```
 
 mod batch;
+mod enter;
 mod gpus;
+mod input;
 mod launch;
+mod login;
 mod mpi;
 mod names;
 mod notice;
@@ -25,12 +29,18 @@ mod remote;
 #[allow(clippy::duplicate_mod)] // each program has a copy
 mod resolve;
 mod scontrol;
+mod scratch;
+mod send;
 mod session;
+mod session_listen;
+mod session_login;
+mod session_state;
 mod shell;
 mod slots;
 mod srun;
 mod sys;
 mod task;
+mod terminal;
 
 use std::{
     env,
@@ -45,8 +55,14 @@ fn main() -> ExitCode {
     let program = std::path::Path::new(&program).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let arguments: Vec<_> = arguments.collect();
     let done = match program.as_str() {
+        "hoist-batch" if arguments.first().is_some_and(|first| first == "--send") => send::main(&arguments[1..]),
+        "hoist-batch" if arguments.first().is_some_and(|first| first == "--exec") => enter::exec(&arguments[1..]),
+        "hoist-batch" if arguments.first().is_some_and(|first| first == "--step") => enter::step(&arguments[1..]),
         "hoist-batch" => batch::main(arguments),
+        "srun" | "salloc" if session::is_inside() => session::start_job(&program, &arguments),
+        "scontrol" if session::is_inside() => queue::run(&program, &arguments),
         "srun" => srun::main(&arguments),
+        "hoist-network" => mpi::interfaces::main(&arguments),
         "hoist-session" => session::main(&arguments),
         "scontrol" => scontrol::main(&arguments),
         name if queue::QUEUE_COMMANDS.contains(&name) => queue::run(name, &arguments),

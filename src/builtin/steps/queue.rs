@@ -8,7 +8,7 @@ pub const QUEUE_COMMANDS: [&str; 8] = ["sbatch", "squeue", "sinfo", "scancel", "
 
 // The same paths as in the queue's `JobBatch`.
 const PROGRAM_DIR: &str = "/.hoist/lib";
-const SOCKET: &str = "unix:///.hoist/run/jobs.sock";
+pub const SOCKET: &str = "unix:///.hoist/run/jobs.sock";
 const TOKEN_FILE: &str = "/.hoist/token";
 
 /// Replaces this process with a command; returns only on failure.
@@ -17,6 +17,7 @@ pub fn run(name: &str, arguments: &[OsString]) -> Result<u8, String> {
         format!("cannot read {TOKEN_FILE}: {error}; the managers may run an older version of Hoist")
     })?;
     let mut command = hoist();
+    super::mpi::interfaces::forget(&mut command);
     command.arg(name).args(arguments).env("HOIST_HOST", SOCKET).env("HOIST_JOB_TOKEN", token);
     command.envs(super::variable("HOIST_IMAGE").map(|image| ("HOIST_IMAGE", image)));
     Err(format!("cannot run hoist in {PROGRAM_DIR}: {}", command.exec()))

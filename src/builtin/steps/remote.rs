@@ -5,18 +5,30 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
+    fs::File,
     io::{self, Read, Write},
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
-    os::unix::ffi::{OsStrExt, OsStringExt},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    os::{
+        fd::OwnedFd,
+        unix::{
+            ffi::{OsStrExt, OsStringExt},
+            process::CommandExt,
+        },
+    },
     process::{Command, Stdio},
-    sync::{Arc, Condvar, Mutex, PoisonError},
+    sync::{
+        Arc, Condvar, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
 
 use super::{
     mpi, resolve,
-    sys::{self, ExitStatus, SIGKILL},
+    sys::{self, ExitStatus, SIGHUP, SIGINT, SIGKILL, SIGTERM, SIGWINCH},
+    terminal::{self, WindowSize},
 };
 
 /// The port in containers that have a network to themselves: that of Slurm's own daemon.
@@ -46,6 +58,35 @@ const FRAME_STDOUT: u8 = 1;
 const FRAME_STDERR: u8 = 2;
 const FRAME_EXIT: u8 = 3;
 const FRAME_FAILED: u8 = 4;
+const FRAME_INPUT_TAKEN: u8 = 5;
+/// Frames from `srun`. Any other byte is a signal's number.
+const FRAME_INPUT: u8 = 0xf0;
+const FRAME_WINDOW_SIZE: u8 = 0xf1;
+
+/// What a task on another node reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RemoteInput {
+    Empty,
+    Pipe,
+    Terminal,
+}
+
+/// Returns whether the helpers on all nodes know the frames for input. An older one would take them for signals.
+pub fn takes_input() -> bool {
+    super::variable("HOIST_STEP_TASKS").is_some()
+}
+
+/// Returns the address at which another node reaches this one.
+pub fn address_towards(host: &str) -> io::Result<IpAddr> {
+    // The name of a container may only resolve once it runs.
+    let Some(other) = resolve::lookup(host).ok().and_then(|addresses| addresses.first().copied()) else {
+        return RemoteTask::connect(host)?.local_address();
+    };
+    // This only looks up the route.
+    let socket = UdpSocket::bind((if other.is_ipv4() { "0.0.0.0" } else { "::" }, 0))?;
+    socket.connect((other, port()))?;
+    Ok(socket.local_addr()?.ip())
+}
 
 /// Output or exit of a task on another node.
 pub enum RemoteTaskEvent {
@@ -123,33 +164,98 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
     if let Some(dir) = head.get(1).filter(|dir| std::path::Path::new(dir).is_dir()) {
         command.current_dir(dir);
     }
-    sys::unblock_signals_for(&mut command);
-    let mut child = match mpi::connect_task(&mut command).and_then(|_pmi| command.spawn()) {
+    // A directory that the script has chosen stays.
+    for (name, dir) in super::scratch::variables() {
+        let given = command.get_envs().find(|(other, _)| *other == name).and_then(|(_, value)| value);
+        if given.is_none_or(|given| given == "/tmp" || given == "/.hoist/tmp") {
+            command.env(name, dir);
+        }
+    }
+
+    let terminal = match head.get(2).and_then(|kind| kind.to_str()) {
+        Some("terminal") => Some(terminal::attach(&mut command)?),
+        kind => {
+            command.process_group(0).stdin(if kind == Some("pipe") { Stdio::piped() } else { Stdio::null() });
+            None
+        }
+    };
+    if let Some((terminal, size)) = terminal.as_ref().zip(head.get(3)) {
+        terminal::resize(terminal, size.as_bytes().try_into().unwrap_or_default());
+    }
+    run_task(command, terminal, stream)
+}
+
+fn run_task(mut command: Command, terminal: Option<File>, mut stream: TcpStream) -> io::Result<()> {
+    let mut child = match mpi::connect_task(&mut command).and_then(|_pmi| sys::spawn_task(&mut command)) {
         Ok(child) => child,
         Err(error) => return write_frame(&mut stream, FRAME_FAILED, error.to_string().as_bytes()),
     };
+    // It holds the task's end of the terminal open.
+    drop(command);
     let pid = i32::try_from(child.id()).unwrap_or(0);
+
+    let or_terminal = |pipe: Option<OwnedFd>| pipe.map(File::from).or_else(|| terminal.as_ref()?.try_clone().ok());
     let answers = Arc::new(Mutex::new(stream.try_clone()?));
-    let out = child.stdout.take().map(|from| relay(from, FRAME_STDOUT, answers.clone()));
+    let input = write_input(or_terminal(child.stdin.take().map(Into::into)), answers.clone());
+    let out = or_terminal(child.stdout.take().map(Into::into)).map(|from| relay(from, FRAME_STDOUT, answers.clone()));
     let err = child.stderr.take().map(|from| relay(from, FRAME_STDERR, answers.clone()));
-    let asks = thread::spawn(move || {
-        let mut signal = [0];
-        while stream.read_exact(&mut signal).is_ok() {
-            sys::send(pid, i32::from(signal[0]));
+
+    let has_ended = Arc::new(AtomicBool::new(false));
+    let asks = thread::spawn({
+        let has_ended = has_ended.clone();
+        move || {
+            while obey(&mut stream, pid, &input, terminal.as_ref()).is_ok() {}
+            // `srun` has disconnected, so the step is no longer needed.
+            if !has_ended.load(Ordering::Acquire) {
+                sys::send_to_group(pid, SIGKILL);
+            }
         }
-        // `srun` has disconnected, so the step is no longer needed.
-        sys::send(pid, SIGKILL);
     });
+
     let status = wait(pid);
     for thread in [out, err].into_iter().flatten() {
         let _ = thread.join();
     }
+    has_ended.store(true, Ordering::Release);
     let answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
     write_frame(&mut &*answers, FRAME_EXIT, &[status.code(), u8::from(matches!(status, ExitStatus::Killed(_)))])?;
-    answers.shutdown(std::net::Shutdown::Both)?;
+    // Closing with unread input would reset the connection, and discard output that is still on its way.
+    answers.shutdown(std::net::Shutdown::Write)?;
     drop(answers);
     let _ = asks.join();
     Ok(())
+}
+
+/// Carries out the next request of `srun`.
+fn obey(stream: &mut TcpStream, pid: i32, input: &mpsc::Sender<Vec<u8>>, terminal: Option<&File>) -> io::Result<()> {
+    let mut kind = [0];
+    stream.read_exact(&mut kind)?;
+    match (kind[0], i32::from(kind[0])) {
+        // The task may have closed its input.
+        (FRAME_INPUT, _) => drop(input.send(read_payload(stream)?)),
+        (FRAME_WINDOW_SIZE, _) => {
+            let size = WindowSize::try_from(read_payload(stream)?).unwrap_or_default();
+            terminal.into_iter().for_each(|terminal| terminal::resize(terminal, size));
+        }
+        // The task's children would keep the step's output open.
+        (_, signal @ (SIGHUP | SIGINT | SIGKILL | SIGTERM)) => sys::send_to_group(pid, signal),
+        (_, signal) => sys::send(pid, signal),
+    }
+    Ok(())
+}
+
+/// Writes chunks to a task until an empty one. `srun` waits for each to be taken, so signals never wait behind input.
+fn write_input(task: Option<File>, answers: Arc<Mutex<TcpStream>>) -> mpsc::Sender<Vec<u8>> {
+    let (sender, chunks) = mpsc::channel::<Vec<u8>>();
+    if let Some(mut task) = task {
+        thread::spawn(move || {
+            chunks.iter().take_while(|chunk| !chunk.is_empty()).try_for_each(|chunk| {
+                task.write_all(&chunk)?;
+                send_frame(&answers, FRAME_INPUT_TAKEN, &[])
+            })
+        });
+    }
+    sender
 }
 
 fn wait(pid: i32) -> ExitStatus {
@@ -175,7 +281,36 @@ fn relay(mut from: impl Read + Send + 'static, kind: u8, to: Arc<Mutex<TcpStream
 }
 
 /// A task on another node.
-pub struct RemoteTask(TcpStream);
+pub struct RemoteTask {
+    stream: TcpStream,
+    requests: Arc<Mutex<TcpStream>>,
+    has_terminal: bool,
+    input_taken: Option<mpsc::Sender<()>>,
+}
+
+/// The input of a task on another node. It ends when this is dropped.
+pub struct RemoteInputWriter {
+    requests: Arc<Mutex<TcpStream>>,
+    taken: mpsc::Receiver<()>,
+}
+
+impl Write for RemoteInputWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        send_frame(&self.requests, FRAME_INPUT, bytes)?;
+        self.taken.recv().map(|()| bytes.len()).map_err(io::Error::other)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for RemoteInputWriter {
+    fn drop(&mut self) {
+        // The task may have ended.
+        let _ = send_frame(&self.requests, FRAME_INPUT, &[]);
+    }
+}
 
 impl RemoteTask {
     /// Connects to another node, whose container may still be starting.
@@ -194,46 +329,68 @@ impl RemoteTask {
             }
         };
         stream.set_nodelay(true)?;
-        Ok(Self(stream))
+        Ok(Self { requests: Arc::new(Mutex::new(stream.try_clone()?)), stream, has_terminal: false, input_taken: None })
     }
 
     /// Returns the address at which the other node reaches this one.
     pub fn local_address(&self) -> io::Result<IpAddr> {
-        Ok(self.0.local_addr()?.ip())
+        Ok(self.stream.local_addr()?.ip())
     }
 
     /// Starts the task's command.
-    pub fn start(&mut self, dir: &OsStr, command: &[OsString], variables: &[OsString]) -> io::Result<()> {
-        write_list(&mut self.0, &[key().unwrap_or_default().into(), dir.to_owned()])?;
-        write_list(&mut self.0, command)?;
-        write_list(&mut self.0, variables)
+    pub fn start(
+        &mut self,
+        dir: &OsStr,
+        input: RemoteInput,
+        command: &[OsString],
+        variables: &[OsString],
+    ) -> io::Result<()> {
+        let mut head = vec![key().unwrap_or_default().into(), dir.to_owned()];
+        match input {
+            RemoteInput::Empty => {}
+            RemoteInput::Pipe => head.push("pipe".into()),
+            RemoteInput::Terminal => head.extend(["terminal".into(), OsString::from_vec(terminal::size().to_vec())]),
+        }
+        self.has_terminal = input == RemoteInput::Terminal;
+
+        write_list(&mut self.stream, &head)?;
+        write_list(&mut self.stream, command)?;
+        write_list(&mut self.stream, variables)
     }
 
     /// Returns another handle to the same task.
     pub fn try_clone(&self) -> io::Result<Self> {
-        self.0.try_clone().map(Self)
+        Ok(Self { stream: self.stream.try_clone()?, requests: self.requests.clone(), input_taken: None, ..*self })
+    }
+
+    /// Returns the task's input. Writes only proceed while [`Self::next`] is called on this handle.
+    pub fn input(&mut self) -> RemoteInputWriter {
+        let (sender, taken) = mpsc::channel();
+        self.input_taken = Some(sender);
+        RemoteInputWriter { requests: self.requests.clone(), taken }
     }
 
     /// Sends a signal to the task.
     pub fn signal(&mut self, signal: i32) {
         // A task that has ended no longer receives signals.
-        let _ = self.0.write_all(&[u8::try_from(signal).unwrap_or(0)]);
+        let _ = if signal == SIGWINCH && self.has_terminal {
+            send_frame(&self.requests, FRAME_WINDOW_SIZE, &terminal::size())
+        } else {
+            self.requests.lock().unwrap_or_else(PoisonError::into_inner).write_all(&[u8::try_from(signal).unwrap_or(0)])
+        };
     }
 
     /// Waits for the next output, or for the task's end.
     pub fn next(&mut self) -> RemoteTaskEvent {
-        let mut head = [0; 5];
-        let mut read = |stream: &mut TcpStream| {
-            stream.read_exact(&mut head)?;
-            let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-            if length > MAX_REQUEST_BYTES {
-                return Err(io::Error::other("the response is too long"));
+        let mut read = || loop {
+            let mut kind = [0];
+            self.stream.read_exact(&mut kind)?;
+            match (kind[0], read_payload(&mut self.stream)?, &self.input_taken) {
+                (FRAME_INPUT_TAKEN, _, Some(taken)) => taken.send(()).unwrap_or_default(),
+                (kind, bytes, _) => return io::Result::Ok((kind, bytes)),
             }
-            let mut bytes = vec![0; length];
-            stream.read_exact(&mut bytes)?;
-            Ok((head[0], bytes))
         };
-        match read(&mut self.0) {
+        match read() {
             Ok((FRAME_STDOUT, bytes)) => RemoteTaskEvent::Out(bytes),
             Ok((FRAME_STDERR, bytes)) => RemoteTaskEvent::Err(bytes),
             Ok((FRAME_EXIT, bytes)) => RemoteTaskEvent::End(match bytes[..] {
@@ -245,6 +402,17 @@ impl RemoteTask {
             Err(error) => RemoteTaskEvent::Failed(format!("lost the connection to its node: {error}")),
         }
     }
+}
+
+fn read_payload(from: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut budget = MAX_REQUEST_BYTES;
+    let mut bytes = vec![0; read_number(from, &mut budget)?];
+    from.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn send_frame(to: &Mutex<TcpStream>, kind: u8, bytes: &[u8]) -> io::Result<()> {
+    write_frame(&mut *to.lock().unwrap_or_else(PoisonError::into_inner), kind, bytes)
 }
 
 fn write_frame(to: &mut impl Write, kind: u8, bytes: &[u8]) -> io::Result<()> {

@@ -3,7 +3,8 @@
 use std::{
     env,
     fs::{self, File, OpenOptions},
-    io::{Read, Seek, Write},
+    io::{self, Read, Seek, Write},
+    os::unix::fs::OpenOptionsExt,
     path::PathBuf,
     thread,
     time::{Duration, Instant},
@@ -37,6 +38,16 @@ fn shared(name: &str) -> Option<File> {
         fs::create_dir_all(&dir).ok()?;
         OpenOptions::new().create(true).truncate(false).read(true).write(true).open(dir.join(name)).ok()
     })
+}
+
+/// Creates a file that disappears with this process, if possible on a disk.
+pub fn unnamed_file() -> io::Result<File> {
+    let create = |dir: PathBuf| {
+        let path = dir.join(format!(".hoist-input-{}", std::process::id()));
+        let file = OpenOptions::new().create_new(true).read(true).write(true).mode(0o600).open(&path)?;
+        fs::remove_file(path).map(|()| file)
+    };
+    create(env::temp_dir()).or_else(|_| create("/dev/shm".into()))
 }
 
 /// Waits until all requests can be met. Returns `None` if files cannot be locked; steps then share everything.

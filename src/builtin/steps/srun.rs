@@ -1,12 +1,18 @@
 //! `srun` inside a job: runs a command on each of the job's tasks.
 
-use std::{collections::VecDeque, ffi::OsString, os::unix::process::CommandExt, path::PathBuf, process::Command};
+use std::{
+    collections::VecDeque,
+    ffi::OsString,
+    io::{self, IsTerminal},
+    path::PathBuf,
+};
 
 use super::{
     gpus::{self, GpuRequest},
-    launch::{self, JobStep},
+    input::InputChoice,
+    launch::{self, JobStep, StepMode},
     names::hosts,
-    number,
+    number, shell,
     slots::{self, HeldSlots, SlotRequest},
     task::StepTask,
     variable,
@@ -22,7 +28,9 @@ const VALUE_OPTIONS: &[(&str, &str)] = &[
     ("i", "input"),
     ("D", "chdir"),
     ("w", "nodelist"),
+    ("x", "exclude"),
     ("r", "relative"),
+    ("J", "job-name"),
     ("", "ntasks-per-node"),
     ("", "export"),
     ("", "open-mode"),
@@ -38,7 +46,6 @@ const VALUE_OPTIONS: &[(&str, &str)] = &[
 ];
 /// Options with a value that have no effect inside a job's container, as the job's resources are fixed.
 const IGNORED_VALUE_OPTIONS: &[(&str, &str)] = &[
-    ("J", "job-name"),
     ("t", "time"),
     ("m", "distribution"),
     ("p", "partition"),
@@ -46,7 +53,6 @@ const IGNORED_VALUE_OPTIONS: &[(&str, &str)] = &[
     ("W", "wait"),
     ("B", "extra-node-info"),
     ("C", "constraint"),
-    ("x", "exclude"),
     ("T", "threads"),
     ("", "mem"),
     ("", "mem-per-cpu"),
@@ -110,6 +116,13 @@ const FLAG_OPTIONS: &[(&str, &str)] = &[
     ("", "no-container-entrypoint"),
 ];
 
+/// Variables that set options, unless the command line does.
+const OPTION_VARIABLES: [(&str, &str); 3] = [
+    ("SLURM_KILL_BAD_EXIT", "kill-on-bad-exit"),
+    ("SLURM_OPEN_MODE", "open-mode"),
+    ("SRUN_CPUS_PER_TASK", "cpus-per-task"),
+];
+
 #[derive(Debug, Default)]
 struct SrunOptions {
     tasks: Option<u32>,
@@ -120,9 +133,11 @@ struct SrunOptions {
     mpi: Option<String>,
     output: Option<String>,
     error: Option<String>,
-    input: Option<PathBuf>,
+    input: InputChoice,
+    name: Option<String>,
     dir: Option<PathBuf>,
     on: Option<Vec<String>>,
+    excluded: Vec<String>,
     relative: u32,
     export: Option<String>,
     append: bool,
@@ -135,7 +150,11 @@ struct SrunOptions {
 
 impl SrunOptions {
     fn parse(arguments: &[OsString]) -> Result<Self, String> {
-        let mut options = Self { kill: number("SLURM_KILL_BAD_EXIT") == Some(1), ..Self::default() };
+        let mut options = Self { overlap: number("SLURM_OVERLAP") == Some(1), ..Self::default() };
+        for (name, option) in OPTION_VARIABLES {
+            variable(name).map_or(Ok(()), |value| options.option(option, &value))?;
+        }
+
         let find = |table: &'static [(&str, &'static str)], name: &str| {
             let is = |(short, long): &&(&str, &str)| *long == name || name.len() == 1 && *short == name;
             table.iter().find(is).map(|(_, long)| *long)
@@ -213,9 +232,10 @@ impl SrunOptions {
             "mpi" => self.mpi = Some(value.to_owned()),
             "output" => self.output = Some(value.to_owned()),
             "error" => self.error = Some(value.to_owned()),
-            "input" if value == "none" => self.input = Some("/dev/null".into()),
-            "input" if value == "all" => {}
-            "input" => self.input = Some(value.into()),
+            "input" => self.input = InputChoice::parse(value),
+            "job-name" => self.name = Some(value.to_owned()),
+            "exclude" => self.excluded = hosts(value)?,
+            "container-remap-root" => shell::remap_root_warning().iter().for_each(|text| eprintln!("srun: {text}")),
             "chdir" | "container-workdir" => self.dir = Some(value.into()),
             "container-image" => check_image(value)?,
             "container-mounts" => check_mounts(value)?,
@@ -278,20 +298,19 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     let is_alone = nodes.len() > 1 && variable("HOIST_STEP_KEY").is_none();
     let mut tasks = if is_alone { vec![this_task()] } else { plan(&options, &nodes)? };
     let _held = take_resources(&options, &mut tasks, nodes.len(), is_alone)?;
-    if options.pty {
-        // The program replaces this process, because the terminal belongs to the job.
-        let mut command = Command::new(&options.command[0]);
-        command
-            .args(&options.command[1..])
-            .envs(tasks.first().map(|task| task.variables(tasks.len(), step, &nodes)).into_iter().flatten());
-        return Err(launch::cannot_start(&options.command[0], &command.exec()));
-    }
+    let mode = match (options.pty, io::stdin().is_terminal()) {
+        (true, true) => StepMode::Terminal,
+        (true, false) => StepMode::FirstTask,
+        (false, _) => StepMode::AllTasks,
+    };
     launch::run(&JobStep {
         number: step,
         nodes,
         tasks,
         cpus: options.cpus,
-        serves_mpi: serves_mpi && !is_alone,
+        serves_mpi: serves_mpi && !is_alone && !options.pty,
+        mode,
+        name: options.name,
         output: options.output,
         error: options.error,
         input: options.input,
@@ -311,19 +330,22 @@ fn take_resources(
     nodes: usize,
     is_alone: bool,
 ) -> Result<Option<HeldSlots>, String> {
-    let gpus = options.gpus.or(number("SLURM_GPUS_PER_TASK").map(GpuRequest::PerTask));
-    let available = number("SLURM_GPUS_ON_NODE").unwrap_or(0);
+    // A shell stands for all tasks, so it keeps all of their GPUs.
+    let gpus = options.gpus.or(number("SLURM_GPUS_PER_TASK").filter(|_| !options.pty).map(GpuRequest::PerTask));
+    let of_job = variable("SLURM_JOB_GPUS").and_then(|gpus| u32::try_from(gpus.split(',').count()).ok());
+    let available = of_job.or_else(|| number("SLURM_GPUS_ON_NODE")).unwrap_or(0);
     let mut requests = gpus.map_or(Ok(Vec::new()), |gpus| gpus.slots(tasks, available))?;
     let own_cpus = number("SLURM_CPUS_PER_TASK").unwrap_or(1);
     let on_nodes = number("SLURM_CPUS_ON_NODE").unwrap_or(1).saturating_mul(u32::try_from(nodes).unwrap_or(1));
     // Tasks may share CPUs, but all tasks of a job must be able to run at the same time.
-    let of_tasks = number("SLURM_NTASKS").unwrap_or(1).saturating_mul(own_cpus);
+    let of_tasks = default_tasks().saturating_mul(own_cpus);
     let wanted = options.cpus.unwrap_or(own_cpus).saturating_mul(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
     requests.push(SlotRequest { pool: "cpu".to_owned(), wanted, all: on_nodes.max(of_tasks).min(4096) });
     // A step inside another step uses that step's resources.
-    let shares = options.overlap || options.pty || is_alone || variable("SLURM_STEP_ID").is_some();
+    let is_nested = variable("SLURM_STEP_ID").is_some() && variable(launch::SHELL_STEP_VARIABLE).is_none();
+    let shares = options.overlap || options.pty || is_alone || is_nested;
     let held = if shares { None } else { slots::take(&requests) };
-    let visible: Vec<u32> = match variable("SLURM_STEP_GPUS") {
+    let visible: Vec<u32> = match variable("SLURM_STEP_GPUS").filter(|_| is_nested) {
         Some(list) => list.split(',').filter_map(|gpu| gpu.parse().ok()).collect(),
         None => (0..available).collect(),
     };
@@ -333,6 +355,10 @@ fn take_resources(
         gpus.assign(tasks, &numbers);
     }
     Ok(held)
+}
+
+fn default_tasks() -> u32 {
+    number("SLURM_NTASKS").or_else(|| number("HOIST_STEP_TASKS")).unwrap_or(1)
 }
 
 fn this_task() -> StepTask {
@@ -358,12 +384,14 @@ fn plan(options: &SrunOptions, nodes: &[String]) -> Result<Vec<StepTask>, String
         }
         None => (options.relative as usize..nodes.len()).collect(),
     };
-    let all = number("SLURM_NTASKS").unwrap_or(1);
+    places.retain(|place| !options.excluded.contains(&nodes[*place]));
+    let all = default_tasks();
     let tasks = match (options.tasks, options.per_node, options.nodes) {
         (Some(tasks), ..) => tasks,
         (None, Some(each), count) => each.saturating_mul(count.unwrap_or(u32::try_from(places.len()).unwrap_or(1))),
         // One task on each node, unless the job has more tasks.
         (None, None, Some(count)) if count != u32::try_from(nodes.len()).unwrap_or(0) => count,
+        (None, None, None) if number("SLURM_NTASKS").is_none() => all.min(u32::try_from(places.len()).unwrap_or(1)),
         (None, None, _) => all,
     };
     let most = options.nodes.unwrap_or(tasks).min(tasks) as usize;

@@ -1,10 +1,14 @@
 //! The few system calls that the standard library does not provide.
 
 use std::{
-    ffi::c_int,
-    fmt, fs, io,
-    os::{fd::RawFd, unix::process::CommandExt},
-    process::Command,
+    ffi::{CString, c_char, c_int},
+    fmt, fs,
+    io::{self, Write},
+    os::{
+        fd::RawFd,
+        unix::{ffi::OsStrExt, process::CommandExt},
+    },
+    process::{Child, Command},
     time::Duration,
 };
 
@@ -15,6 +19,8 @@ pub const SIGKILL: i32 = 9;
 pub const SIGTERM: i32 = 15;
 pub const SIGCHLD: i32 = 17;
 pub const SIGCONT: i32 = 18;
+pub const SIGPIPE: i32 = 13;
+pub const SIGWINCH: i32 = 28;
 
 /// Large enough for the signal set of every C library.
 type SignalSet = [u64; 16];
@@ -26,6 +32,8 @@ struct TimeSpec {
 }
 
 unsafe extern "C" {
+    static mut environ: *const *const c_char;
+    fn execvp(program: *const c_char, arguments: *const *const c_char) -> c_int;
     fn kill(pid: c_int, signal: c_int) -> c_int;
     fn waitpid(pid: c_int, status: *mut c_int, options: c_int) -> c_int;
     fn sigfillset(set: *mut SignalSet) -> c_int;
@@ -66,6 +74,40 @@ pub fn unblock_signals_for(command: &mut Command) {
     // SAFETY: between fork and exec, the closure makes a single call that is async-signal-safe, and only touches its
     // own memory.
     unsafe { command.pre_exec(unblock) };
+}
+
+/// Starts a script or a task, which receives signals and has its process id in `SLURM_TASK_PID`. The command's
+/// environment must have been cleared before it was set.
+pub fn spawn_task(command: &mut Command) -> io::Result<Child> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let words = words.map(|word| CString::new(word.as_bytes())).collect::<Result<Vec<_>, _>>()?;
+    let pairs = command.get_envs().filter(|(name, _)| *name != "SLURM_TASK_PID");
+    let pairs = pairs.filter_map(|(name, value)| Some([name.as_bytes(), b"=", value?.as_bytes()].concat()));
+    let variables = pairs.map(CString::new).collect::<Result<Vec<_>, _>>()?;
+
+    // The id is only known after the fork, when nothing may be allocated. Both lists end with null pointers.
+    let mut pointers = vec![0_usize; words.len() + variables.len() + 3];
+    let execute = move || {
+        let mut own_id = [0_u8; 32];
+        write!(&mut own_id[..], "SLURM_TASK_PID={}", std::process::id())?;
+
+        let address = |text: &CString| text.as_ptr().expose_provenance();
+        let between = [0, own_id.as_ptr().expose_provenance()];
+        let addresses = words.iter().map(address).chain(between).chain(variables.iter().map(address));
+        pointers.iter_mut().zip(addresses).for_each(|(pointer, address)| *pointer = address);
+
+        // SAFETY: the child has one thread, and the lists and their strings live until it is replaced or exits.
+        unsafe {
+            environ = pointers[words.len() + 1..].as_ptr().cast();
+            execvp(words[0].as_ptr(), pointers.as_ptr().cast());
+        }
+        Err(io::Error::last_os_error())
+    };
+
+    unblock_signals_for(command);
+    // SAFETY: between fork and exec, the closure neither allocates nor locks.
+    unsafe { command.pre_exec(execute) };
+    command.spawn()
 }
 
 /// Lets a program that is about to be started inherit a descriptor.
@@ -118,6 +160,14 @@ pub fn send(pid: i32, signal: i32) {
     if pid > 0 {
         // SAFETY: the arguments are numbers, and the id is that of a single process.
         unsafe { kill(pid, signal) };
+    }
+}
+
+/// Sends a signal to the process group that a child leads.
+pub fn send_to_group(leader: i32, signal: i32) {
+    if leader > 1 {
+        // SAFETY: the arguments are numbers, and the id is that of a single group.
+        unsafe { kill(-leader, signal) };
     }
 }
 
@@ -180,6 +230,15 @@ pub struct DescendantProcess {
 
 /// Returns all descendants of this process.
 pub fn descendants() -> Vec<DescendantProcess> {
+    processes_below(|_| false)
+}
+
+/// Returns the descendants of this process, and the steps of `srun --jobid`, whose parent is outside the container.
+pub fn job_processes() -> Vec<DescendantProcess> {
+    processes_below(|process| process.parent == 0 && process.name == "hoist-batch")
+}
+
+fn processes_below(is_further_root: fn(&DescendantProcess) -> bool) -> Vec<DescendantProcess> {
     let mut all: Vec<DescendantProcess> = fs::read_dir("/proc")
         .into_iter()
         .flatten()
@@ -190,6 +249,7 @@ pub fn descendants() -> Vec<DescendantProcess> {
         .collect();
     let mut found = Vec::new();
     let mut parents = vec![i32::try_from(std::process::id()).unwrap_or(i32::MAX)];
+    parents.extend(all.iter().filter(|process| is_further_root(process)).map(|process| process.pid));
     while !parents.is_empty() {
         let (children, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| parents.contains(&one.parent));
         parents = children.iter().map(|one| one.pid).collect();
@@ -210,8 +270,19 @@ fn process(pid: i32, stat: &str) -> Option<DescendantProcess> {
 
 /// Returns whether a process has a handler for a signal.
 pub fn has_signal_handler(pid: i32, signal: i32) -> bool {
+    is_in_mask(pid, "SigCgt:", signal)
+}
+
+/// Returns whether a shell is interactive: only then does it ignore Ctrl-Z.
+pub fn controls_jobs(pid: i32) -> bool {
+    const SIGTSTP: i32 = 20;
+    let has_terminal = fs::read_link(format!("/proc/{pid}/fd/0")).is_ok_and(|input| input.starts_with("/dev/pts"));
+    has_terminal && is_in_mask(pid, "SigIgn:", SIGTSTP)
+}
+
+fn is_in_mask(pid: i32, field: &str, signal: i32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+    let mask = status.lines().find_map(|line| line.strip_prefix(field));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
     (1..=64).contains(&signal) && mask >> (signal - 1) & 1 == 1
 }

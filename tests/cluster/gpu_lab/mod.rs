@@ -1,12 +1,20 @@
 //! A lab of two machines with stand-in GPUs and shared homes, used by people without root.
 
+mod check;
 mod distributed;
+mod health;
 mod jupyter;
 mod own_images;
+mod owners;
+mod privacy;
+mod queue_commands;
+mod quotas;
 mod rules;
 mod services;
 mod sessions;
 mod shell;
+mod ssh;
+mod steps;
 
 use std::{
     fs,

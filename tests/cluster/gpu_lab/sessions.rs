@@ -55,11 +55,7 @@ fn openssh_reaches_a_session_on_another_node() {
     assert_eq!(lab.ann(&format!("{socks} http://localhost:8000/; {socks} http://dev:8001/")).ok(), "page\npage\n");
     assert_ne!(lab.ann("curl -s http://127.0.0.1:18002/").code, 0);
     assert_ne!(lab.ann(&format!("{socks} http://dev:8002/")).code, 0);
-    assert!(
-        lab.ann("ssh -o ExitOnForwardFailure=yes -R 9000:localhost:9000 dev.hoist true")
-            .fails(255)
-            .contains("forwarding failed")
-    );
+    assert_eq!(lab.ann("ssh -R 9000:127.0.0.1:18000 dev.hoist wget -qO- http://127.0.0.1:9000/").ok(), "page\n");
 
     // On a shared machine, only the owner gets through the port of `open`.
     let _open = Background::start(&mut lab.user_command(

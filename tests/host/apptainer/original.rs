@@ -47,6 +47,11 @@ fn flags_behave_as_in_apptainer() {
         ("--cleanenv=true --contain=false", "echo .$ON_HOST; ls -d work", ".\nwork"),
         ("--pwd /bin --pwd data -e -e", "echo $PWD", "/data"),
         ("-B work:/w:ro", "echo $APPTAINER_BIND", "/bin,/w"),
+        (
+            "-B variables:/new/variables -B .:/new -H work:/new/work",
+            "ls -d /new/variables ~",
+            "/new/variables\n/new/work",
+        ),
         ("--pid --no-init", "echo $$", "1"),
         ("-C --no-pid", "[ $$ -gt 4 ] && echo shared", "shared"),
         ("-c -W work -S /scr", "echo kept | tee ~/a /scr/b", "kept"),

@@ -110,6 +110,7 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
         ("uplink", &["mac", "netlink"]),
         ("firewall", &["files", "mac", "model", "netlink", "subnet", "uplink"]),
         ("dns", &["error", "files", "firewall", "model", "netns", "options", "store"]),
+        ("interfaces", &["firewall", "netlink"]),
         ("lab", &["firewall", "mac", "netlink", "netns", "subnet"]),
         ("namespaces", &["netns", "uplink"]),
         ("ports", &["error", "ipam", "namespaces", "port_range"]),
@@ -167,6 +168,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
     layered: true,
     table: &[
         ("apparmor", &[]),
+        ("node_health", &[]),
         ("error", &[]),
         ("events", &[]),
         ("metrics", &[]),

@@ -38,6 +38,19 @@ impl ImageFileLookup for ContainerRootDir {
         let entries = self.open(dir).and_then(|dir| Ok(Dir::new(dir)?));
         entries.into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
     }
+
+    fn read_start(&self, path: &str, max: u64) -> Option<Vec<u8>> {
+        let open = |flags: OFlags| {
+            let file = openat2(&self.0, path, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::IN_ROOT);
+            file.ok().map(std::fs::File::from)
+        };
+        // An image could have a device or a pipe there.
+        open(OFlags::PATH)?.metadata().ok().filter(std::fs::Metadata::is_file)?;
+
+        let mut bytes = Vec::new();
+        open(OFlags::RDONLY | OFlags::NONBLOCK)?.take(max).read_to_end(&mut bytes).ok()?;
+        Some(bytes)
+    }
 }
 
 /// Runs the hook if this is its command line: `hoist cdi-hook update-ldcache --folder DIR…`.

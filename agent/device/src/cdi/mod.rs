@@ -3,6 +3,7 @@
 mod apply;
 mod cache;
 mod check;
+mod cuda_compat;
 mod hook;
 mod model;
 mod nvidia_hooks;
@@ -13,6 +14,7 @@ pub use hoist_choice::{QualifiedName, is_qualified};
 
 pub use apply::apply;
 pub use cache::{CdiDeviceRef, CdiSpecCache, SPEC_DIRS};
+pub(crate) use cuda_compat::unmet_requirement;
 pub use hook::run_hook_if_invoked;
 pub use model::{CdiDevice, CdiSpec, ContainerEdits, DeviceNode, Hook, IntelRdt, Mount, NetDevice};
 pub use nvidia_hooks::ImageFileLookup;

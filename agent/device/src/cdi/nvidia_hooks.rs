@@ -10,7 +10,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use super::{ContainerEdits, DeviceNode, Hook, Mount};
+use super::{ContainerEdits, DeviceNode, Hook, Mount, cuda_compat::is_preferred};
 use crate::loader_cache::LoaderLibrary;
 use crate::{DeviceError, Result};
 
@@ -23,6 +23,8 @@ pub trait ImageFileLookup {
     fn is_dir(&self, path: &str) -> bool;
     /// Returns the names in a directory; none if it does not exist.
     fn names(&self, dir: &str) -> Vec<String>;
+    /// Returns at most `max` bytes of a regular file.
+    fn read_start(&self, path: &str, max: u64) -> Option<Vec<u8>>;
 }
 
 /// Returns the image's library directory that its loader searches even without a cache.
@@ -251,7 +253,7 @@ pub(crate) fn complete_loader_libraries(
     image: &dyn ImageFileLookup,
     compat: Option<(String, String)>,
 ) -> Option<String> {
-    let newer = compat.filter(|(dir, driver)| has_newer(image, dir, driver)).map(|(dir, _)| dir);
+    let newer = compat.filter(|(dir, driver)| is_preferred(image, dir, driver)).map(|(dir, _)| dir);
     if let Some(dir) = &newer {
         let names = image.names(dir).into_iter().filter(|name| name.starts_with("lib") && name.contains(".so"));
         libraries.extend(names.map(|name| LoaderLibrary { path: format!("{dir}/{name}"), narrow: false }));
@@ -266,15 +268,6 @@ pub(crate) fn complete_loader_libraries(
     newer
 }
 
-/// Returns whether the image's CUDA libraries are for a newer driver than the host's.
-fn has_newer(image: &dyn ImageFileLookup, dir: &str, driver: &str) -> bool {
-    let major = |version: &str| version.split('.').next().and_then(|number| number.parse::<u32>().ok());
-    let names = image.names(dir);
-    let versions = names.iter().filter_map(|name| major(name.strip_prefix("libcuda.so.")?));
-    // `libcuda.so.1` has no version in its name.
-    versions.filter(|number| *number > 1).max() > major(driver)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -282,6 +275,10 @@ mod tests {
     struct FakeImageFiles(Vec<&'static str>);
 
     impl ImageFileLookup for FakeImageFiles {
+        fn read_start(&self, _: &str, _: u64) -> Option<Vec<u8>> {
+            None
+        }
+
         fn is_dir(&self, path: &str) -> bool {
             self.0.iter().any(|there| there.starts_with(&format!("{path}/")))
         }
@@ -383,7 +380,7 @@ mod tests {
             };
             let (dir, driver) = replace_toolkit_hooks(&mut edits, &FakeImageFiles(image.clone())).compat.unwrap();
             assert!(edits.hooks.is_empty());
-            has_newer(&FakeImageFiles(image), &dir, &driver)
+            is_preferred(&FakeImageFiles(image), &dir, &driver)
         };
         let image = || vec!["/usr/local/cuda/compat/libcuda.so.1", "/usr/local/cuda/compat/libcuda.so.570.1"];
         assert!(newer("535.2", image()));

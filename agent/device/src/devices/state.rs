@@ -24,6 +24,7 @@ pub(super) struct InventoryState {
     asked: Option<Instant>,
     found: Vec<InventoryKind>,
     pub aside: BTreeMap<DeviceKey, String>,
+    pub aside_file: Option<PathBuf>,
     /// Devices that could not be assigned, with the reason and the missing file.
     missing: BTreeMap<DeviceKey, (String, PathBuf)>,
     pub faults: FaultTracker,
@@ -43,6 +44,7 @@ impl InventoryState {
             asked: None,
             found: Vec::new(),
             aside: BTreeMap::new(),
+            aside_file: None,
             missing: BTreeMap::new(),
             faults: FaultTracker::default(),
             looked: None,
@@ -107,7 +109,6 @@ impl InventoryState {
 
     /// Makes a device available again, whatever was wrong with it.
     pub fn clear_problems(&mut self, key: &DeviceKey) {
-        self.aside.remove(key);
         self.missing.remove(key);
         self.faults.clear_fault(key);
     }

@@ -52,6 +52,8 @@ pub(crate) struct ContainerCell {
     pub stopping: bool,
     /// Whether a failed probe is ending the current run, after which the container restarts whatever its policy is.
     pub failed_probe: bool,
+    /// Whether a checkpoint is ending the current run, and needs its temporary files.
+    pub is_checkpointed: bool,
     /// Clients that wait for the container to start.
     pub attached: Vec<(OwnedFd, AttachedStreamSet)>,
     /// The size of the terminal, kept for the next start.
@@ -89,6 +91,7 @@ impl ContainerHandle {
                 gone: false,
                 stopping: false,
                 failed_probe: false,
+                is_checkpointed: false,
                 attached: Vec::new(),
                 size: None,
                 care: CancellationToken::new(),

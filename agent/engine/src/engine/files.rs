@@ -10,6 +10,10 @@ use crate::model::{ContainerStatus, CopyOptions, PathStat};
 use crate::{EngineError, Result};
 
 impl Engine {
+    pub fn data_root(&self) -> &std::path::Path {
+        &self.inner.options.data_root
+    }
+
     /// Returns the directory for files that only exist while the machine runs.
     pub fn run_root(&self) -> &std::path::Path {
         &self.inner.options.run_root

@@ -52,7 +52,10 @@ impl EngineInner {
     }
 
     /// Returns a container's secrets and configs, each with the path of its copy.
-    fn file_copies<'a>(&self, record: &'a ContainerRecord) -> impl Iterator<Item = (&'a FileMount, PathBuf)> {
+    pub(crate) fn file_copies<'a>(
+        &self,
+        record: &'a ContainerRecord,
+    ) -> impl Iterator<Item = (&'a FileMount, PathBuf)> {
         record.spec.files.iter().enumerate().map(|(index, file)| {
             let dir = if file.secret { self.secrets.dir(&record.id) } else { self.config_dir(record) };
             (file, dir.join(format!("{index}.content")))

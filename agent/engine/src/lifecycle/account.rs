@@ -53,7 +53,9 @@ pub(super) async fn prepare(
     let (passwd, groups) = (read("/etc/passwd")?, read("/etc/group")?);
 
     let of_node = account.user.and_then(|user| user.dir.into_os_string().into_string().ok());
-    let is_mounted = |home: &String| files.opened.iter().any(|mount| mount.provides(home));
+    let is_mounted = |home: &String| {
+        files.opened.iter().any(|mount| mount.provides(home) || run_as.node_files && mount.has_link(home))
+    };
     let mounted = run_as.home.clone().into_iter().chain(of_node).find(|home| is_field(home) && is_mounted(home));
     let of_image = resolve_run_as(&passwd, run_as).home.filter(|home| home != "/" && files.root.is_dir(home));
     let home = match mounted.or(of_image) {

@@ -58,6 +58,7 @@ impl EngineInner {
         // If the checkpoint stops the container, its restart policy must not start it again.
         let ending = if options.leave_running { None } else { self.mark_stopping(&handle) };
         handle.cell().state.stopped_by_hand = ending.is_some();
+        handle.cell().is_checkpointed = ending.is_some();
         let (bundle, log) = (handle.run_dir.clone(), words(&handle, "dump"));
         let leave_running = options.leave_running;
         let written = blocking(move || {
@@ -78,6 +79,11 @@ impl EngineInner {
                 cell.state.stopped_by_hand = false;
             }
             (Ok(()), None) => {}
+        }
+
+        handle.cell().is_checkpointed = false;
+        if with_files && !handle.status().is_up() {
+            self.discard_scratch(&handle).await;
         }
         if written.is_ok() {
             self.publish(&handle, "checkpoint", &[]);

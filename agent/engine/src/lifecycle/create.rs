@@ -105,7 +105,8 @@ impl EngineInner {
             _ => hoist_toolbox::host_name(),
         };
         let effective = effective(&spec, &image.config.config, id, &shared_name)?;
-        let effective = EffectiveConfig { default_init: self.options.defaults.init, ..effective };
+        let default_init = self.options.defaults.init || super::isolation::needs_init(&spec, &effective);
+        let effective = EffectiveConfig { default_init, ..effective };
         check_limits_and_profiles(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;

@@ -56,6 +56,10 @@ impl EngineInner {
             grant.edits.hooks.clear();
         }
         grant.adapt_to_image(root);
+        // The container still starts: it may not use CUDA at all.
+        if let Some(problem) = grant.unmet_cuda_requirement(&record.effective.env) {
+            tracing::warn!(container = %handle.id, "{problem}");
+        }
         if let Err(error) = self.add_libraries_to_loader_cache(handle, std::mem::take(&mut grant.libraries)).await {
             tracing::warn!(container = %handle.id, %error, "cannot add the libraries of the container's devices to its loader's cache");
             grant.without_cache(&record.effective.env);

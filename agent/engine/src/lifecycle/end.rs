@@ -28,6 +28,7 @@ impl EngineInner {
         self.check_health(handle);
         self.run_probes(handle);
         self.follow_files(handle);
+        self.watch_scratch(handle);
         let (engine, handle) = (self.clone(), handle.clone());
         self.tasks.spawn(async move {
             let exit = engine.watch(&handle, &channel).await;
@@ -89,6 +90,7 @@ impl EngineInner {
             true => self.release_shared_resources(handle, &record).await,
             false => self.clean_up(handle, &record).await,
         };
+        self.close_scratch(handle).await;
         if LayerDurability::of(&record.spec) == LayerDurability::AtExit
             && let Err(error) = self.options.images.sync_snapshot(handle.id.as_str()).await
         {

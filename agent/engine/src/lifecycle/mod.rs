@@ -9,6 +9,7 @@ mod durability;
 mod end;
 mod files;
 mod first_contents;
+mod isolation;
 mod job;
 mod labels;
 pub(crate) mod mounts;

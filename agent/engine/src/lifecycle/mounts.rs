@@ -12,6 +12,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ClaimHolders, ContainerSpec, DeletionCause, Mount, MountKind, VolumeSpec};
 use hoist_toolbox::blocking;
 
+use super::isolation::NodeTmp;
 use super::run_as::{self, OpenedMountSource};
 use crate::events::{EventActor, PendingEvent};
 use crate::inner::EngineInner;
@@ -208,7 +209,7 @@ impl SourceContext<'_> {
         }
         if let Some(person) = &record.spec.run_as {
             if person.node_files {
-                for dir in run_as::open_node_files(record, person).await? {
+                for dir in run_as::open_node_files(record, person, NodeTmp::of(self.engine, record, person)).await? {
                     // Directories that the node mounts later, such as homes on demand, must appear in the job too.
                     mounts.push(dir.mount(BindOptions {
                         recursive: true,

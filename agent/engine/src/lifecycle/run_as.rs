@@ -10,10 +10,13 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::RunAs;
+use hoist_runtime::launch::annotations::UNTRUSTED_WORKING_DIR;
 use hoist_toolbox::{SYSTEM_DIRS, blocking};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
+use oci_spec::runtime::Spec;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
+use super::isolation::NodeTmp;
 use crate::record::ContainerRecord;
 use crate::rootfs::LayerUnion;
 use crate::spec::{BindOptions, ReadyMount};
@@ -25,7 +28,7 @@ const ROOT_OWNED_DIRS: [&str; 5] = ["/root", "/var/cache", "/var/lib", "/var/log
 const USER_WRITABLE_DIRS: [&str; 2] = ["/dev/shm", "/run/user"];
 
 /// The directories that a job has for itself even on the node's files.
-const OWN_DIRS: [&str; 4] = ["/.hoist", "/dev", "/proc", "/sys"];
+const OWN_DIRS: [&str; 5] = ["/.hoist", "/dev", "/proc", "/sys", "/tmp"];
 
 /// A mount source that was opened with the user's permissions. The mount refers to the open file, which must therefore
 /// stay open until the container has started.
@@ -71,8 +74,18 @@ impl OpenedMountSource {
 
     /// Returns whether the rest of the container's path exists in this mount, without any symbolic link.
     fn has(&self, rest: &Path) -> bool {
+        self.open_below(rest).is_ok()
+    }
+
+    /// Returns whether a path of the container passes a symbolic link in this mount.
+    pub(super) fn has_link(&self, path: &str) -> bool {
+        let rest = Path::new(path).strip_prefix(&self.target);
+        rest.is_ok_and(|rest| self.open_below(rest).is_err_and(|error| error == rustix::io::Errno::LOOP))
+    }
+
+    fn open_below(&self, rest: &Path) -> rustix::io::Result<OwnedFd> {
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        rustix::fs::openat2(&self.file, rest, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve).is_ok()
+        rustix::fs::openat2(&self.file, rest, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
     }
 }
 
@@ -113,21 +126,30 @@ fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> 
 
 /// Returns the node's directories that make up the files of a job that runs on them, except those at which it has
 /// mounts of its own.
-pub(super) async fn open_node_files(record: &ContainerRecord, run_as: &RunAs) -> Result<Vec<OpenedMountSource>> {
+pub(super) async fn open_node_files(
+    record: &ContainerRecord,
+    run_as: &RunAs,
+    tmp: NodeTmp,
+) -> Result<Vec<OpenedMountSource>> {
     let names = fs_err::read_dir("/")?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    // The rest of `/var` is read-only.
-    let dirs = names.map(|name| format!("/{name}")).chain(["/var/tmp".to_owned()]);
-    let is_taken = |dir: &str| record.mounts.iter().any(|planned| crate::spec::clean(&planned.mount.target) == dir);
-    let dirs: Vec<String> = dirs.filter(|dir| !OWN_DIRS.contains(&dir.as_str()) && !is_taken(dir)).collect();
+    let dirs: Vec<String> =
+        names.map(|name| format!("/{name}")).filter(|dir| !OWN_DIRS.contains(&dir.as_str())).collect();
+    let taken: Vec<String> = record.mounts.iter().map(|planned| crate::spec::clean(&planned.mount.target)).collect();
+
     let person = run_as.clone();
     let open_all = move || {
-        let opened = |dir: String| {
-            // Files, and directories that the user cannot reach, are left out.
-            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-            let file = rustix::fs::open(&dir, flags, Mode::empty()).ok()?;
-            Some(OpenedMountSource { file, source: dir.clone(), target: dir })
-        };
-        with_rights_of(&person, || Ok(dirs.into_iter().filter_map(opened).collect()))
+        with_rights_of(&person, || {
+            // Files in the root, and what the user cannot reach, are left out.
+            let dirs = dirs.into_iter().map(|dir| (dir, OFlags::DIRECTORY));
+            let paths = dirs.chain(tmp.visible_paths().into_iter().map(|path| (path, OFlags::empty())));
+            let free = paths.filter(|(path, _)| !taken.iter().any(|target| Path::new(path).starts_with(target)));
+
+            let opened = free.filter_map(|(path, kind)| {
+                let file = rustix::fs::open(&path, kind | OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
+                Some(OpenedMountSource { file, source: path.clone(), target: path })
+            });
+            Ok(opened.collect())
+        })
     };
     Ok(blocking(open_all).await?)
 }
@@ -195,19 +217,37 @@ pub(super) fn check(record: &ContainerRecord, root: &LayerUnion, opened: &[Opene
             return refuse(format!("cannot mount {} on {}: it would hide {other}", around.source, around.target));
         }
     }
-    let dir = crate::spec::clean(&record.effective.working_dir);
-    let real = if root.has_link(&dir) { root.canonicalize(&dir) } else { Some(dir.clone()) };
-    let is_there = real.is_some_and(|real| match below(&real) {
-        Some((around, rest)) => around.has(&rest),
+    let is_there = working_dir(record, root).is_some_and(|real| match below(&real) {
+        Some((around, rest)) => around.has(&rest) || around.has_link(&real),
         None => true,
     });
     if !is_there {
-        return refuse(format!(
-            "the working directory {dir} does not exist in the container, or is reached by a symbolic link: use the path that \
-             \"pwd -P\" prints"
-        ));
+        let dir = &record.effective.working_dir;
+        return refuse(format!("the working directory {dir} does not exist in the container: create it first"));
     }
     Ok(())
+}
+
+/// Returns the working directory without the image's symbolic links; `None` if one of them leads nowhere.
+fn working_dir(record: &ContainerRecord, root: &LayerUnion) -> Option<String> {
+    let dir = crate::spec::clean(&record.effective.working_dir);
+    if root.has_link(&dir) { root.canonicalize(&dir) } else { Some(dir) }
+}
+
+/// Keeps root from creating or entering a working directory that could be anywhere on the node.
+pub(super) fn guard_working_dir(
+    record: &ContainerRecord,
+    root: &LayerUnion,
+    opened: &[OpenedMountSource],
+    oci: &mut Spec,
+) {
+    let Some(run_as) = &record.spec.run_as else { return };
+    let dir = working_dir(record, root).unwrap_or_default();
+
+    let is_on_node = run_as.node_files && (dir == "/" || opened.iter().any(|mount| mount.covers(&dir)));
+    if is_on_node || opened.iter().any(|mount| mount.has_link(&dir)) {
+        oci.annotations_mut().get_or_insert_default().insert(UNTRUSTED_WORKING_DIR.into(), "true".into());
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
-use hoist_proto::label::{DEPENDS_ON, PROJECT, SERVICE};
+use hoist_proto::label::{DEPENDS_ON, JOB, PROJECT, SERVICE};
+use hoist_proto::spec::{JobBatch, StopCause};
 
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
@@ -54,6 +55,14 @@ impl EngineInner {
     }
 
     async fn shut_down_one(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
+        let record = handle.record();
+        let program = record.spec.command.as_ref().and_then(|command| command.first());
+        if record.spec.labels.contains_key(JOB) && program.is_some_and(|path| path.ends_with(JobBatch::HELPER_NAMES[0]))
+        {
+            // The script's output then names the cause.
+            let _ = self.kill(handle.id.as_str(), StopCause::NodeFailure.signal()).await;
+        }
+
         let _op = handle.op.lock().await;
         if let Err(error) = self.stop_locked(handle, &StopOptions::default()).await {
             tracing::warn!(container = %handle.id, error = %error.message(), "cannot stop a container");

@@ -14,7 +14,7 @@ use hoist_runtime::supervisor::{
 use hoist_toolbox::ids::AvailableIds;
 use tokio_util::sync::CancellationToken;
 
-use super::{account, durability::LayerDurability, files, labels, mounts, network};
+use super::{account, durability::LayerDurability, files, isolation, labels, mounts, network, run_as};
 use crate::container::ContainerHandle;
 use crate::events::PendingEvent;
 use crate::inner::EngineInner;
@@ -201,13 +201,14 @@ impl EngineInner {
         let (attached, prepared) = tokio::join!(attach, prepare_and_claim);
         let (sandbox, endpoints) = attached?;
         // The opened mount sources must stay open until the container runs.
-        let ((mut mounts, _opened, user, accounts), claim) = prepared?;
+        let ((mut mounts, opened, user, accounts), claim) = prepared?;
         let mut names = files::write_network_files(self, handle, record, &endpoints).await?;
         names.extend(accounts);
         // Only a container that has run can have been linked by one that is running.
         if has_run {
             files::update_links_to(self, record, &endpoints);
         }
+        isolation::prepare_scratch(&record.spec, &snapshot.upper, &mut mounts)?;
         labels::apply(self, record, (&snapshot.upper, &snapshot.lower), &mut mounts, &names).await?;
         let selinux = self.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux);
         let record = &self.with_link_variables(record).await?;
@@ -218,7 +219,7 @@ impl EngineInner {
         let cgroup = self.cgroup_path(record);
         let namespaces = self.namespaces(spec, sandbox)?;
         let shm = self.shared_memory(handle, spec, &selinux.mount)?;
-        let oci = build(&OciSpecInput {
+        let mut oci = build(&OciSpecInput {
             record,
             user: &user,
             mounts,
@@ -232,6 +233,8 @@ impl EngineInner {
             apparmor: crate::apparmor::default_profile().await,
             selinux: &selinux,
         })?;
+        run_as::guard_working_dir(record, &root, &opened, &mut oci);
+        self.claim_share(handle, &mut oci).await;
         fs_err::write(run_dir.join(SPEC_FILE), serde_json::to_vec(&oci).map_err(std::io::Error::from)?)?;
         let logging = logging::settings(record, &handle.paths().log)?;
         // Read the size outside the struct literal, which would hold the lock until the end of the statement.
@@ -259,6 +262,7 @@ impl EngineInner {
             restore,
         };
         let started = self.supervise(handle, request).await?;
+        self.confirm_share(handle).await;
         if let Some(claim) = claim {
             claim.keep();
         }
@@ -320,6 +324,8 @@ impl EngineInner {
 
     /// Removes the run's cgroup and its directory in the run root.
     pub(super) async fn remove_run_state(&self, handle: &ContainerHandle, record: &ContainerRecord) {
+        self.release_share(handle).await;
+
         let cgroup = self.cgroup_path(record);
         let cgroup = tokio::task::spawn_blocking(move || remove_cgroup(&cgroup));
         let shm = handle.run_dir.join("shm");

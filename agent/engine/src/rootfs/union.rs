@@ -190,6 +190,10 @@ impl hoist_device::cdi::ImageFileLookup for LayerUnion {
     fn names(&self, dir: &str) -> Vec<String> {
         Self::names(self, dir)
     }
+
+    fn read_start(&self, path: &str, max: u64) -> Option<Vec<u8>> {
+        Self::read_start(self, path, max).ok()?
+    }
 }
 
 fn parts(path: &Path) -> VecDeque<OsString> {

@@ -81,6 +81,11 @@ fn drop_undelegated(resources: &mut LinuxResources, controllers: &str) -> Vec<St
     warnings
 }
 
+/// Returns the list of CPUs that cgroups below `parent` can be given; `None` if they can have no CPU set.
+pub(crate) fn cgroup_cpus(parent: &str) -> Option<String> {
+    cgroup_support(parent)?.cpus().map(str::to_owned)
+}
+
 /// Returns `None` if no cgroup can be created now; the container's start then reports the reason.
 fn cgroup_support(parent: &str) -> Option<Arc<CgroupSupport>> {
     // Nearly all containers have the same parent.

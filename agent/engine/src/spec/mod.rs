@@ -16,7 +16,7 @@ use hoist_runtime::seccomp::{docker_default, from_docker, native_arch};
 use oci_spec::runtime::{Capability, Linux, LinuxNamespace, LinuxNamespaceType, LinuxSeccomp, Root, Spec};
 
 pub(crate) use devices::{DeviceWithAccess, all_host_devices, find_devices};
-pub(crate) use host::{check_limits, drop_unsupported_hints};
+pub(crate) use host::{cgroup_cpus, check_limits, drop_unsupported_hints};
 pub(crate) use mounts::{BindOptions, ReadyMount, check_propagation, clean};
 pub(crate) use process::{ProcessInput, process};
 pub(crate) use resources::{BlockDevices, find_blocks, limits, resources};
@@ -157,7 +157,7 @@ fn convert(input: &OciSpecInput<'_>, host_masked_paths: &[String]) -> Result<Spe
         .set_linux(Some(linux));
     cdi::apply(input.edits, &mut built)?;
     if let Some((mounts, run_as)) = built.mounts_mut().as_mut().zip(spec.run_as.as_ref()) {
-        mounts::put_opened_last(mounts);
+        mounts::put_opened_last(mounts, run_as.node_files);
         if run_as.node_files {
             mounts::put_on_node_files(mounts, &input.files);
         }

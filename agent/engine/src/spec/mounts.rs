@@ -28,6 +28,14 @@ pub(crate) enum ReadyMount {
     },
 }
 
+impl ReadyMount {
+    pub(crate) fn target(&self) -> &str {
+        match self {
+            Self::Bind { target, .. } | Self::Tmpfs { target, .. } | Self::Overlay { target, .. } => target,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BindOptions {
     pub read_only: bool,
@@ -53,11 +61,11 @@ pub(crate) fn check_propagation(word: &str) -> Result<()> {
 pub(super) fn all(input: &OciSpecInput<'_>) -> Vec<Mount> {
     let mut list = kernel(input);
     // A user's mount at the same place replaces a default one.
-    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(target(mount))).collect();
+    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(mount.target())).collect();
     let is_free = |place: &Path| !targets.iter().any(|target| Path::new(target) == place);
     list.retain(|mount| is_free(mount.destination()));
     let mut own: Vec<&ReadyMount> = input.mounts.iter().collect();
-    own.sort_by_key(|mount| clean(target(mount)).matches('/').count());
+    own.sort_by_key(|mount| clean(mount.target()).matches('/').count());
     list.extend(own.into_iter().map(ready));
     let access = if input.record.spec.read_only { "ro" } else { "rw" };
     for (place, source) in input.files.iter().filter(|(place, _)| is_free(Path::new(place))) {
@@ -83,8 +91,12 @@ fn mount(
 
 /// Moves the mounts of files that were opened as an unprivileged user to the end, so that the other mounts, and the
 /// mount points that the runtime creates for them, cannot end up in a host directory.
-pub(super) fn put_opened_last(list: &mut [Mount]) {
-    list.sort_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
+pub(super) fn put_opened_last(list: &mut [Mount], has_node_files: bool) {
+    let is_opened = |mount: &Mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/"));
+    // The node's `/var` would hide the job's own directory, and has the mount point for it.
+    let is_scratch = |mount: &Mount| has_node_files && mount.destination() == Path::new("/var/tmp");
+
+    list.sort_by_key(|mount| is_opened(mount) || is_scratch(mount));
 }
 
 /// Moves Hoist's own files in `/etc` behind the node's directories, which would hide them. Those that the node lacks are
@@ -93,14 +105,6 @@ pub(super) fn put_on_node_files(list: &mut Vec<Mount>, files: &[(&'static str, P
     let is_own = |mount: &Mount| files.iter().any(|(place, _)| mount.destination() == Path::new(place));
     list.retain(|mount| !is_own(mount) || mount.destination().is_file());
     list.sort_by_key(is_own);
-}
-
-fn target(mount: &ReadyMount) -> &str {
-    match mount {
-        ReadyMount::Bind { target, .. } | ReadyMount::Tmpfs { target, .. } | ReadyMount::Overlay { target, .. } => {
-            target
-        }
-    }
 }
 
 /// Removes `.`, `..` and double slashes.

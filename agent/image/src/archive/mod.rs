@@ -3,6 +3,7 @@
 //! Owners, modes, times to the nanosecond, hard links, devices, pipes and extended attributes are preserved. Links are
 //! not followed and nothing outside the root is opened, so it is safe for trees that change while they are read.
 
+mod holes;
 mod walk;
 
 use std::io::{self, Write};
@@ -10,6 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use fs_err as fs;
+use rustix::fs::{FileType, Stat};
 
 use crate::error::Error;
 use crate::tarball::TarWriter;
@@ -25,6 +27,8 @@ pub struct ArchiveOptions {
     pub whiteouts: bool,
     /// Whether to follow the path itself if it is a symbolic link (inside the root). Links below it are never followed.
     pub follow: bool,
+    /// Whether the holes of sparse files are left out. Not every reader of layers supports that.
+    pub keeps_holes: bool,
     /// The names in the archive of files that are left out as long as they are empty or symbolic links.
     pub left_out: std::collections::HashSet<Vec<u8>>,
 }
@@ -77,7 +81,13 @@ fn write(
 /// Returns the total size of the files below a directory; a file with several links counts once.
 pub(crate) fn tree_size(path: &Path) -> Result<u64, Error> {
     let root = fs::File::open(path).map_err(|e| Error::io("open", path, e))?;
-    walk::size(root.file().as_fd()).map_err(|e| Error::io("measure", path, e))
+    let length = |stat: &Stat| if FileType::from_raw_mode(stat.st_mode).is_file() { stat.st_size } else { 0 };
+    walk::size(root.file().as_fd(), length).map_err(|e| Error::io("measure", path, e))
+}
+
+/// Returns the space that the files and directories below a directory occupy on the disk.
+pub(crate) fn allocated_size(root: BorrowedFd<'_>) -> io::Result<u64> {
+    walk::size(root, |stat| stat.st_blocks.saturating_mul(512))
 }
 
 #[cfg(test)]

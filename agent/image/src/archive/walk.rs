@@ -11,6 +11,7 @@ use hoist_toolbox::ids::{AvailableIds, HOIST_XATTR_PREFIX, RecordedOwner};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
+use super::holes::{PieceReader, data_pieces};
 use super::{ArchiveError, ArchiveOptions};
 use crate::overlay::is_opaque;
 use crate::tarball::{TarEntry, TarEntryKind, TarTimestamp, TarWriter};
@@ -232,8 +233,16 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         own(&mut entry, &file);
         entry.size = u64::try_from(stat.st_size).unwrap_or(0);
         entry.xattrs = self.xattrs(&file, &name)?;
+
+        let file = std::fs::File::from(file);
+        if self.options.keeps_holes && stat.st_blocks.saturating_mul(512) < stat.st_size {
+            let pieces = data_pieces(&file, entry.size);
+            let mut data = PieceReader { file: &file, pieces: pieces.iter().copied().collect() };
+            return self.writer.append_sparse(&entry, &pieces, &mut data).map_err(ArchiveError::Write);
+        }
+
         // If the file shrinks in the meantime, it is padded, because the header has already specified its size.
-        let mut data = std::fs::File::from(file).chain(io::repeat(0));
+        let mut data = file.chain(io::repeat(0));
         self.writer.append(&entry, &mut data).map_err(ArchiveError::Write)
     }
 
@@ -290,12 +299,12 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
 }
 
 /// Returns the total size of the files below an open directory.
-pub(super) fn size(root: BorrowedFd<'_>) -> io::Result<u64> {
+pub(super) fn size(root: BorrowedFd<'_>, size_of: fn(&Stat) -> i64) -> io::Result<u64> {
     let mut total = 0u64;
     let mut counted = HashSet::new();
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut enter = |dir: OwnedFd| -> io::Result<WalkDirectory> {
-        let left = measure(&dir, &mut counted, &mut total)?;
+        let left = measure(&dir, size_of, &mut counted, &mut total)?;
         Ok(WalkDirectory { dir, name: Vec::new(), left })
     };
     let mut way = DirectoryStack::from(enter(rustix::fs::openat(root, ".", flags, Mode::empty())?)?);
@@ -312,7 +321,12 @@ pub(super) fn size(root: BorrowedFd<'_>) -> io::Result<u64> {
 }
 
 /// Adds the sizes of the files in one directory, and returns its subdirectories.
-fn measure(dir: &OwnedFd, counted: &mut HashSet<(u64, u64)>, total: &mut u64) -> io::Result<Vec<CString>> {
+fn measure(
+    dir: &OwnedFd,
+    size_of: fn(&Stat) -> i64,
+    counted: &mut HashSet<(u64, u64)>,
+    total: &mut u64,
+) -> io::Result<Vec<CString>> {
     let mut dirs = Vec::new();
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
@@ -323,11 +337,10 @@ fn measure(dir: &OwnedFd, counted: &mut HashSet<(u64, u64)>, total: &mut u64) ->
         let Ok(stat) = rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => dirs.push(name.to_owned()),
-            FileType::RegularFile if stat.st_nlink == 1 || counted.insert((stat.st_dev, stat.st_ino)) => {
-                *total += u64::try_from(stat.st_size).unwrap_or(0);
-            }
-            _ => {}
+            _ if stat.st_nlink == 1 || counted.insert((stat.st_dev, stat.st_ino)) => {}
+            _ => continue,
         }
+        *total += u64::try_from(size_of(&stat)).unwrap_or(0);
     }
     Ok(dirs)
 }

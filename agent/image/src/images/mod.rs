@@ -26,6 +26,7 @@ mod pull;
 mod push;
 mod resolve;
 mod save;
+mod snapshot_dirs;
 mod snapshots;
 mod types;
 

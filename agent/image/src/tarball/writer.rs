@@ -20,8 +20,28 @@ impl<W: Write> TarWriter<W> {
     /// read.
     pub fn append(&mut self, entry: &TarEntry, data: &mut dyn Read) -> io::Result<()> {
         let size = if entry.kind == TarEntryKind::File { entry.size } else { 0 };
-        let mut block: HeaderBlock = [0; TAR_BLOCK_BYTES];
+        self.write_entry(entry, size, Vec::new(), data)
+    }
+
+    /// Writes a file of which `data` only has these pieces, given by offset and length, in GNU's format 0.1.
+    pub fn append_sparse(&mut self, entry: &TarEntry, pieces: &[(u64, u64)], data: &mut dyn Read) -> io::Result<()> {
+        let map: Vec<String> = pieces.iter().map(|(offset, length)| format!("{offset},{length}")).collect();
         let mut records = Vec::new();
+        pax::put(&mut records, b"GNU.sparse.size", entry.size.to_string().as_bytes());
+        pax::put(&mut records, b"GNU.sparse.numblocks", pieces.len().to_string().as_bytes());
+        pax::put(&mut records, b"GNU.sparse.map", map.join(",").as_bytes());
+
+        self.write_entry(entry, pieces.iter().map(|(_, length)| length).sum(), records, data)
+    }
+
+    fn write_entry(
+        &mut self,
+        entry: &TarEntry,
+        size: u64,
+        mut records: Vec<u8>,
+        data: &mut dyn Read,
+    ) -> io::Result<()> {
+        let mut block: HeaderBlock = [0; TAR_BLOCK_BYTES];
         fill(&mut block, entry, size, &mut records);
         if !records.is_empty() {
             let mut extended: HeaderBlock = [0; TAR_BLOCK_BYTES];

@@ -42,6 +42,10 @@ pub(crate) struct LinkInfo {
     pub(crate) bridge: bool,
     /// Whether the link only holds addresses, and no packet leaves the machine through it: loopback or `dummy`.
     pub(crate) local_only: bool,
+    /// Whether the link is up and has a carrier.
+    pub(crate) running: bool,
+    /// Whether the link is a network card, or is stacked on some, as a bond or a VLAN is.
+    pub(crate) physical: bool,
     pub(crate) master: Option<u32>,
     pub(crate) alias: Option<String>,
 }
@@ -344,6 +348,8 @@ pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
         mac: None,
         bridge: false,
         local_only: read_ne32(&header[8..12])? & libc::IFF_LOOPBACK as u32 != 0,
+        running: read_ne32(&header[8..12])? & libc::IFF_RUNNING as u32 != 0,
+        physical: read_ne32(&header[8..12])? & libc::IFF_LOOPBACK as u32 == 0,
         master: None,
         alias: None,
     };
@@ -357,6 +363,7 @@ pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
             libc::IFLA_LINKINFO => {
                 let kind = find(value, libc::IFLA_INFO_KIND).and_then(read_text);
                 link.bridge = kind == Some("bridge");
+                link.physical &= matches!(kind, None | Some("bond" | "team" | "vlan" | "ipoib" | "macvlan" | "ipvlan"));
                 link.local_only |= kind == Some("dummy");
             }
             _ => {}

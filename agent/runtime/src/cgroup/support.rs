@@ -7,11 +7,15 @@ use oci_spec::runtime::LinuxResources;
 
 use super::{Cgroup, CgroupError, CgroupLayout, CgroupPath, io_error, limits};
 
+/// In cgroup v2 and v1.
+const EFFECTIVE_CPUS_FILES: [&str; 2] = ["cpuset.cpus.effective", "cpuset.effective_cpus"];
+
 /// The files that a new cgroup has on this host.
 #[derive(Debug)]
 pub struct CgroupSupport {
     layout: &'static CgroupLayout,
     files: HashSet<OsString>,
+    cpus: Option<String>,
 }
 
 impl CgroupSupport {
@@ -21,9 +25,19 @@ impl CgroupSupport {
         let cgroup = Cgroup::create(&CgroupPath::new(format!("{parent}/probe-{name}"))?)?;
         let listed: Result<Vec<_>, _> = cgroup.directories().map(fs_err::read_dir).collect();
         let files = listed.map(|lists| lists.into_iter().flatten().flatten().map(|file| file.file_name()).collect());
+
+        let cpu_files = cgroup.directories().flat_map(|dir| EFFECTIVE_CPUS_FILES.map(|name| dir.join(name)));
+        let cpus = cpu_files.flat_map(std::fs::read_to_string).next();
+
         let layout = cgroup.layout();
         cgroup.delete_if_empty();
-        Ok(Self { layout, files: files.map_err(io_error("list the files of a cgroup"))? })
+        Ok(Self { layout, cpus, files: files.map_err(io_error("list the files of a cgroup"))? })
+    }
+
+    /// Returns the list of CPUs that a new cgroup can be given; `None` without the cpuset controller.
+    #[must_use]
+    pub fn cpus(&self) -> Option<&str> {
+        self.cpus.as_deref()
     }
 
     /// Returns whether cgroups have a file with one of these names.

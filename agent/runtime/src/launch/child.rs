@@ -19,7 +19,7 @@ use super::plan::{
 use super::stdio::{ChildStreams, arrange_fds, chown_terminal, open_terminal, use_own_null};
 use super::step::{StepError, StepResultExt};
 use super::wire::{ChildMessage, LaunchChannel};
-use super::{ContainerStdio, PreparedMount, init};
+use super::{ContainerStdio, PreparedMount, annotations, init};
 use crate::cgroup::{CgroupJoinFds, CgroupLayout, CgroupPath};
 use crate::mounts::attach::{self, MountTreeBuilder};
 use crate::mounts::root::RootSwitchMethod;
@@ -127,6 +127,7 @@ fn build(child: &mut ContainerChildContext<'_>) -> Result<AssembledContainer, St
         late_readonly = build_tree(child, &root_fd, &place, plan.namespaces.has(CLONE_NEWUSER))?;
     }
     names_and_parameters(plan, &mut proc)?;
+    annotations::apply(plan, &mut proc)?;
     let streams = match terminal(child, &root_fd, own_mounts)? {
         Some(slave) => ChildStreams::Terminal(slave),
         None => ChildStreams::new(std::mem::replace(&mut child.stdio, ContainerStdio::Inherit))
@@ -139,7 +140,7 @@ fn build(child: &mut ContainerChildContext<'_>) -> Result<AssembledContainer, St
         paths::make_readonly(root_fd.as_fd(), &plan.readonly)?;
         paths::mask(root_fd.as_fd(), &plan.masked, plan.mount_label.as_deref())?;
     }
-    if let Some(process) = &plan.process {
+    if let Some(process) = plan.process.as_ref().filter(|_| annotations::trusts_working_dir(&plan.annotations)) {
         make_directory(&root_fd, process)?;
     }
     root::enter(&root_fd, child.enter)?;
@@ -388,7 +389,8 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
     enter_domain(&plan.domain)?;
     // The user may be able to enter a directory that root cannot (on a network file system), so a failure here is not
     // final.
-    let directory = apply::change_directory(&process.cwd);
+    let is_in_directory =
+        annotations::trusts_working_dir(&plan.annotations) && apply::change_directory(&process.cwd).is_ok();
     let set_groups =
         !AvailableIds::is_single_id() && (!plan.namespaces.has(CLONE_NEWUSER) || can_set_groups(&mut proc));
     apply::apply_privileged_settings(process, &mut proc)?;
@@ -426,7 +428,7 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
     }
     apply::set_identity(process, set_groups)?;
-    if directory.is_err() {
+    if !is_in_directory {
         apply::change_directory(&process.cwd)?;
     }
     if !hooks.is_empty() {

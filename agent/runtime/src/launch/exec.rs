@@ -35,6 +35,7 @@ const NAMESPACE_KINDS: [(u64, &str); 8] = [
 struct ExecChildContext<'a> {
     process: &'a ProcessPlan,
     domain: ExecutionDomain,
+    trusts_working_dir: bool,
     filter: Option<&'a seccomp::SeccompFilter>,
     init: &'a OwnedFd,
     /// The kinds of namespaces in which the container's first process differs from the caller.
@@ -66,6 +67,7 @@ pub(crate) fn start(exec: ExecIntoOptions<'_>) -> Result<LaunchedProcess, Launch
     let mut joining = ExecChildContext {
         process: &process,
         domain: exec.spec.linux().as_ref().map(ExecutionDomain::new).transpose()?.unwrap_or_default(),
+        trusts_working_dir: exec.spec.annotations().as_ref().is_none_or(super::annotations::trusts_working_dir),
         filter: filter.as_deref(),
         init: &init,
         namespaces,
@@ -217,7 +219,7 @@ fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
     let mut proc = Procfs::new();
     let set_groups = !one_id && (others & CLONE_NEWUSER == 0 || child::can_set_groups(&mut proc));
     child::enter_domain(&joining.domain)?;
-    let directory = apply::change_directory(&process.cwd);
+    let is_in_directory = joining.trusts_working_dir && apply::change_directory(&process.cwd).is_ok();
     let env = environment::complete(process);
     apply::apply_privileged_settings(process, &mut proc)?;
     rootless::remap_user(process, &mut proc)?;
@@ -229,7 +231,7 @@ fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
         child::load_filter(joining.filter, &joining.wire)?;
     }
     apply::set_identity(process, set_groups)?;
-    if directory.is_err() {
+    if !is_in_directory {
         apply::change_directory(&process.cwd)?;
     }
     sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use oci_spec::runtime::{Process, Spec};
 use serde::Deserialize;
 
+pub mod annotations;
 pub(crate) mod child;
 mod error;
 mod exec;

@@ -38,6 +38,12 @@ pub(super) async fn add_others(state: &ApiState, listed: &mut DeviceListResponse
             Err(why) => listed.warnings.push(format!("cannot list the devices of node {}: {why}", node.display_name())),
         }
     }
+
+    for node in state.control()?.queue_nodes().iter().filter(|node| !node.blocked_gpus.is_empty()) {
+        for device in listed.devices.iter_mut().filter(|device| device.node == node.name) {
+            device.blocked = node.blocked_gpus.contains(&format!("{}={}", device.kind, device.name));
+        }
+    }
     Ok(())
 }
 

@@ -40,6 +40,9 @@ pub struct DeviceListEntry {
     pub set_aside: Option<String>,
     /// Whether the device was set aside because of a failure.
     pub faulty: bool,
+    /// Whether the GPU is idle because jobs hold its node, or the node's CPUs or memory. Only in the list of all nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub blocked: bool,
     /// The node's name.
     pub node: String,
     pub figures: Option<DeviceMetrics>,

@@ -41,6 +41,9 @@ pub struct ExecSessionRequest {
     /// The process gets `SIGHUP` if the client disconnects, as after an SSH login, instead of running on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hang_up: bool,
+    /// The output lasts until processes in the background have closed it too, as with SSH.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub wait_for_output: bool,
     /// Rows and columns.
     pub console_size: Option<(u16, u16)>,
 }

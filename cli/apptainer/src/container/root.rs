@@ -231,10 +231,12 @@ fn places<'m>(mounts: &'m [PlannedMount], surface: &RootWriteMode) -> Result<Vec
         }
     }
     let (mut missing, mut usable) = (MissingMountPoints::new(), Vec::new());
-    for (mount, is_directory) in &present {
-        // Mount points inside another mount are created after that one is mounted.
+    for (position, (mount, is_directory)) in present.iter().enumerate() {
+        // Mount points inside another mount are created after that one is mounted. One that comes later does not
+        // provide them; it hides this mount, which then only matters if the user asked for it.
+        let others = if mount.optional { &present[..] } else { &present[..position] };
         let is_covered =
-            present.iter().any(|(other, _)| mount.target != other.target && mount.target.starts_with(&other.target));
+            others.iter().any(|(other, _)| mount.target != other.target && mount.target.starts_with(&other.target));
         if !is_covered {
             let found = mount_points::find(Path::new(NEW_ROOT), &mount.target)?;
             if !found.missing.as_os_str().is_empty() {

@@ -7,7 +7,7 @@
 mod input;
 mod keys;
 mod session;
-mod signals;
+pub mod signals;
 pub mod terminal;
 mod wire;
 

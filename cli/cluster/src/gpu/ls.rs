@@ -49,6 +49,7 @@ pub(super) fn row(device: &DeviceListEntry) -> ListRow {
         Some(reason) if device.faulty => format!("faulty: {reason}"),
         Some(reason) => format!("set aside: {reason}"),
         None if device.open => "open".to_owned(),
+        None if holders.is_empty() && device.blocked => "blocked".to_owned(),
         None if holders.is_empty() => "free".to_owned(),
         None => "held".to_owned(),
     };

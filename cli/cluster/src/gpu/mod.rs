@@ -1,6 +1,8 @@
 //! Shows the GPUs of all nodes: their load, the containers that use them, and their problems.
 
+mod check;
 mod ls;
+mod probe;
 mod top;
 
 use hoist_args::gpu::{GpuCommand, GpuFilterArgs};
@@ -10,10 +12,13 @@ use hoist_docker::dto::device::{DeviceListEntry, DeviceListResponse};
 use super::device::aside::change;
 use crate::node;
 
+pub use probe::run_probe_if_invoked;
+
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, command: GpuCommand) -> CommandResult {
     match command {
         GpuCommand::Ls(args) => ls::run(cx, args).await,
+        GpuCommand::Check(args) => check::run(cx, args).await,
         GpuCommand::Top(args) => top::run(cx, args).await,
         GpuCommand::Drain(args) => {
             change(cx, "aside", args.node.as_deref(), &args.devices, &args.reason.unwrap_or_default()).await

@@ -38,6 +38,11 @@ pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
         layout.may_drop = &["ID", "EngineVersion"];
     }
 
+    let troubled = nodes.iter().filter(|node| node.status.state == "ready" && !node.status.message.is_empty());
+    for node in troubled.filter(|_| !args.quiet && args.format.format.is_none()) {
+        cx.printer.warn(format!("node {}: {}", node.description.hostname, node.status.message));
+    }
+
     let rows = nodes.into_iter().map(|node| row(node, &swarm)).collect();
     layout.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)

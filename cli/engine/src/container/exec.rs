@@ -17,16 +17,22 @@ use crate::container::{
 /// Runs a command in a running container, and passes signals on to it.
 pub async fn run(cx: &Context, args: ExecArgs) -> CommandResult {
     let passes_signals = !args.detach;
-    execute(cx, args, passes_signals).await
+    execute(cx, args, passes_signals, false).await
 }
 
 /// Like [`run`], for a program that continues afterwards: a signal that was caught once would never end it again.
 pub async fn run_without_signals(cx: &Context, args: ExecArgs) -> CommandResult {
-    execute(cx, args, false).await
+    execute(cx, args, false, false).await
+}
+
+/// Like [`run`], but the command gets SIGHUP if this process or its connection ends first.
+#[hoist_toolbox::boxed(local)]
+pub async fn run_with_hang_up(cx: &Context, args: ExecArgs, passes_signals: bool) -> CommandResult {
+    execute(cx, args, passes_signals, true).await
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn execute(cx: &Context, args: ExecArgs, signals: bool) -> CommandResult {
+async fn execute(cx: &Context, args: ExecArgs, signals: bool, hang_up: bool) -> CommandResult {
     let container = args.words[0].clone();
     if args.words.len() < 2 {
         return Err(Failure::new("the command to run is missing")
@@ -41,7 +47,8 @@ async fn execute(cx: &Context, args: ExecArgs, signals: bool) -> CommandResult {
         container: container.clone(),
         exec,
         detach: args.detach,
-        hang_up: false,
+        wait_for_output: false,
+        hang_up,
         console_size: size,
     };
     let stream = match open(cx, "/hoist/v1/exec", &body).await {

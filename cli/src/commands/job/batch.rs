@@ -9,11 +9,13 @@ use hoist_proto::{
 };
 use hoist_toolbox::SYSTEM_DIRS;
 
-use super::{exported, sbatch::SbatchOptions, script::JobScript, shell};
+use super::{exported, linked_dirs, sbatch::SbatchOptions, script::JobScript, shell};
 use crate::{args::job::SubmitFlags, failure::Failure, spec::CallerEnvironment};
 
 /// The directory that contains the scripts in their containers.
 const SCRIPT_SPOOL_DIR: &str = "/var/spool/hoist";
+/// The beginning of the scripts with which `srun` and `salloc` run their command.
+pub const COMMAND_SCRIPT_HEADER: &str = "#!/bin/sh\n# Runs the command of srun or salloc.\n";
 /// Additional image directories that must not be hidden by a host mount.
 const PROTECTED_IMAGE_DIRS: [&str; 6] = ["/", "/opt", "/usr/bin", "/usr/lib", "/usr/local", "/var"];
 
@@ -58,7 +60,9 @@ pub fn prepare(
 ) -> Result<(PreparedScript, Vec<String>), Failure> {
     let JobScript { name, text, slurm, .. } = script;
     let here = place.around.absolute(Path::new("."));
-    let chdir = slurm.chdir.as_ref().map(|dir| place.around.absolute(Path::new(dir)));
+    let mut shown = usual_mounts(&slurm, place, &here);
+    let chdir = slurm.chdir.as_ref().map(|dir| linked_dirs::resolve(&place.around.absolute(Path::new(dir)), &shown));
+    shown.extend(chdir.clone().filter(|_| place.is_local && !place.has_same_files));
     let mut mounts = Vec::new();
     let mut command = vec![format!("{}/{}", JobBatch::HELPER_DIR, JobBatch::HELPER_NAMES[0])];
     let mut base = here.clone();
@@ -80,7 +84,7 @@ pub fn prepare(
     let output = slurm.output.clone().or(place.always_writes.then(|| usual.to_owned()));
     for (flag, pattern) in [("--output", output), ("--error", slurm.error.clone()), ("--input", slurm.input.clone())] {
         let Some(pattern) = pattern else { continue };
-        let path = base.join(&pattern);
+        let path = linked_dirs::resolve(&base.join(&pattern), &shown);
         if path != Path::new("/dev/null") && !place.has_same_files {
             let dir = directory(&path);
             add_host_mount(&mut mounts, &dir);
@@ -128,12 +132,16 @@ pub fn prepare(
     }
     let tasks = if slurm.is_any { slurm.all_tasks() } else { 0 };
     let submitter = (slurm.is_any || place.on_node).then(|| submitter(&slurm, place));
-    let job = JobBatch { tasks, array: None, once: slurm.once, submitter };
-    let content = FileContent::Inline(text);
+    let job = JobBatch { tasks, array: None, once: slurm.once, submitter, ..JobBatch::default() };
+    let content = FileContent::Inline(keep_shell_functions(text, place));
     let mut files = vec![FileMount { source: name, target, mode: Some(0o755), content, ..FileMount::default() }];
     let exports_all = slurm.is_any && !slurm.exports_listed;
-    let exported =
+    let mut exported =
         if exports_all { exported::shell_variables(place.around, place.on_node) } else { Default::default() };
+    if place.always_writes && place.on_node && place.around.var("ENVIRONMENT").is_none() {
+        // Profiles test this. In an image, the name may have another meaning.
+        exported.text.extend(b"ENVIRONMENT=BATCH\0");
+    }
     if exports_all || place.on_node {
         files.push(FileMount {
             source: "variables".to_owned(),
@@ -145,6 +153,25 @@ pub fn prepare(
     }
     let (is_for_slurm, separate_nodes) = (slurm.is_any, slurm.listed_nodes.is_some());
     Ok((PreparedScript { job, files, mounts, env, is_for_slurm, separate_nodes, left_out: exported.left_out }, command))
+}
+
+/// Returns the directories of this machine that a script in an image gets without naming them.
+fn usual_mounts(slurm: &SbatchOptions, place: &SubmitContext<'_>, here: &Path) -> Vec<PathBuf> {
+    let mut mounts = Vec::new();
+    if slurm.is_any && place.is_local && !place.has_same_files {
+        add_host_mount(&mut mounts, here);
+        submitter(slurm, place).home.iter().for_each(|home| add_host_mount(&mut mounts, Path::new(home)));
+    }
+    mounts
+}
+
+/// Lets Bash run the script of `srun` or `salloc` if functions such as `module` are exported, which other shells drop.
+fn keep_shell_functions(text: Vec<u8>, place: &SubmitContext<'_>) -> Vec<u8> {
+    let has_functions = || place.around.all().into_iter().any(|(name, _)| name.starts_with("BASH_FUNC_"));
+    match text.strip_prefix(COMMAND_SCRIPT_HEADER.as_bytes()) {
+        Some(rest) if place.on_node && has_functions() => [b"#!/bin/bash\n", rest].concat(),
+        _ => text,
+    }
 }
 
 fn submitter(slurm: &SbatchOptions, place: &SubmitContext<'_>) -> RunAs {
@@ -161,11 +188,7 @@ fn variables(slurm: &SbatchOptions, place: &SubmitContext<'_>, here: &Path) -> V
         format!("SLURM_JOB_UID={}", person.uid),
         format!("SLURM_JOB_GID={}", person.gid),
     ];
-    env.extend(slurm.cpus.map(|cpus| format!("SLURM_CPUS_PER_TASK={cpus}")));
-    env.extend(slurm.per_cpu.map(|memory| format!("SLURM_MEM_PER_CPU={}", memory >> 20)));
-    env.extend(slurm.per_node.map(|tasks| format!("SLURM_NTASKS_PER_NODE={tasks}")));
-    let gpus = slurm.gpus_per_task.as_ref().map(|gpus| gpus.rsplit(':').next().unwrap_or(gpus));
-    env.extend(gpus.map(|gpus| format!("SLURM_GPUS_PER_TASK={gpus}")));
+    env.extend(slurm.variables());
     env
 }
 

@@ -1,24 +1,28 @@
-//! `hoist job cancel`, `update`, `hold`, `release`, `requeue`, `rm` and `wait`.
+//! `hoist job cancel`, `update`, `hold`, `release`, `requeue`, `suspend`, `resume`, `kill`, `rm` and `wait`.
+
+use std::time::Duration;
 
 use hoist_proto::spec::{Job, JobChange, JobState};
 
-use super::{ls::selected_jobs, path, request, start_time};
+use super::{ls::selected_jobs, path, request, signal::JobSignal, start_time};
 use crate::{
     CommandResult, Context, Exit,
-    args::job::{JobFilterArgs, JobNamesArgs, JobUpdateArgs},
+    args::job::{JobActionArgs, JobFilterArgs, JobKillArgs, JobNamesArgs, JobUpdateArgs},
     failure::Failure,
 };
 
 /// Applies a command to each job. Failures are reported and do not stop the others.
-pub async fn run(cx: &Context, args: JobNamesArgs, verb: &str) -> CommandResult {
+pub async fn run(cx: &Context, args: JobActionArgs, verb: &str) -> CommandResult {
     let concerns = |job: &Job| match verb {
         "hold" => job.status.state == JobState::Pending && !job.status.held,
         "release" => job.status.held,
-        "requeue" => job.status.state == JobState::Running,
+        "requeue" | "requeue-hold" => job.status.state == JobState::Running,
+        "suspend" => job.status.state == JobState::Running && job.status.leaving.is_none() && !job.is_suspended(),
+        "resume" => job.is_suspended(),
         _ => !job.status.state.is_final(),
     };
-    let names = names(cx, args, concerns).await?;
-    each(cx, &names, async |name| {
+    let names = names(cx, args.names, concerns).await?;
+    each(cx, &names, args.format.as_deref(), async |name| {
         let changed: Vec<String> = cx.client.post(format!("{}/{verb}", path(name))).read().await?;
         if changed.is_empty() {
             cx.printer.say(format!("job {name}: there is nothing to {verb}"));
@@ -28,28 +32,61 @@ pub async fn run(cx: &Context, args: JobNamesArgs, verb: &str) -> CommandResult 
     .await
 }
 
+/// Sends a signal to jobs.
+pub async fn kill(cx: &Context, args: JobKillArgs) -> CommandResult {
+    let signal = JobSignal::from_flags(&args.signal, args.batch, args.full)?;
+    let names = names(cx, args.action.names, |job| job.status.state == JobState::Running).await?;
+
+    each(cx, &names, args.action.format.as_deref(), async |name| signal.send(cx, name).await).await
+}
+
+/// Reads a new time limit into a change; one that begins with `+` or `-` is relative to each job's limit.
+pub fn set_time(
+    change: &mut JobChange,
+    text: &str,
+    parse: impl Fn(&str) -> Result<Duration, Failure>,
+) -> Result<(), Failure> {
+    let Some(shift) = text.strip_prefix(['+', '-']) else {
+        change.time_limit = Some(parse(text)?);
+        return Ok(());
+    };
+
+    let seconds =
+        i64::try_from(parse(shift)?.as_secs()).ok().filter(|_| shift.starts_with(|c: char| c.is_ascii_digit()));
+    let seconds =
+        seconds.ok_or_else(|| Failure::usage(format!("invalid time {text:?}: expected one such as +2:00:00")))?;
+
+    change.time_shift = Some(if text.starts_with('-') { -seconds } else { seconds });
+    Ok(())
+}
+
 /// Removes jobs that have ended.
 pub async fn remove(cx: &Context, args: JobNamesArgs) -> CommandResult {
     let names = names(cx, args, |job| job.status.state.is_final() && job.spec.session.is_none()).await?;
-    each(cx, &names, async |name| Ok(cx.client.delete(path(name)).read().await?)).await
+    each(cx, &names, None, async |name| Ok(cx.client.delete(path(name)).read().await?)).await
 }
 
 /// Changes the settings of jobs.
 pub async fn update(cx: &Context, args: JobUpdateArgs) -> CommandResult {
-    let change = JobChange {
+    let mut change = JobChange {
         priority: args.priority,
-        time_limit: request::time_limit(args.time.as_deref())?,
         partition: args.partition,
         project: args.project,
         begin: args.begin.as_deref().map(|text| start_time::parse_time_flag("begin", text)).transpose()?,
         deadline: args.deadline.as_deref().map(|text| start_time::parse_time_flag("deadline", text)).transpose()?,
         retries: args.retries,
+        at_once: args.array_limit,
+        ..JobChange::default()
     };
+    if let Some(text) = &args.time {
+        set_time(&mut change, text, |text| Ok(request::time_limit(Some(text))?.unwrap_or_default()))?;
+    }
+
     if change == JobChange::default() {
         return Err(Failure::usage("nothing to change: use --time, --priority or another flag")
             .hint("hoist job update --help lists the flags"));
     }
-    each(cx, &args.jobs, async |name| {
+    each(cx, &args.jobs, None, async |name| {
         Ok(cx.client.post(format!("{}/update", path(name))).json(&change)?.read().await?)
     })
     .await
@@ -84,6 +121,7 @@ async fn names(cx: &Context, args: JobNamesArgs, concerns: impl Fn(&Job) -> bool
 async fn each(
     cx: &Context,
     names: &[String],
+    format: Option<&str>,
     act: impl AsyncFn(&str) -> Result<Vec<String>, Failure>,
 ) -> CommandResult {
     let mut failed = false;
@@ -91,7 +129,10 @@ async fn each(
         match act(name).await {
             Ok(changed) => {
                 for label in changed {
-                    cx.printer.line(label)?;
+                    match format {
+                        Some(_) => cx.printer.line(serde_json::json!({ "Job": label }).to_string())?,
+                        None => cx.printer.line(label)?,
+                    }
                 }
             }
             Err(failure) => {

@@ -11,8 +11,8 @@ use super::{
 use crate::{
     CommandResult, Context, Exit,
     args::{
-        container::{AttachArgs, ExecArgs as ContainerExec, LogsArgs as ContainerLogs, TopArgs},
-        job::{JobExecArgs, JobLogsArgs, JobTaskArgs},
+        container::{AttachArgs, LogsArgs as ContainerLogs, TopArgs},
+        job::{JobLogsArgs, JobTaskArgs},
     },
     commands::container,
     failure::Failure,
@@ -67,29 +67,6 @@ pub async fn attach(cx: &Context, args: JobTaskArgs) -> CommandResult {
     Box::pin(container::attach::run(cx, attach)).await
 }
 
-/// `hoist job exec`
-pub async fn exec(cx: &Context, args: JobExecArgs) -> CommandResult {
-    let JobExecArgs { rank, env, interactive, tty, user, workdir, mut words } = args;
-    if words.len() < 2 {
-        return Err(Failure::usage("the command to run is missing")
-            .hint("usage: hoist job exec [OPTIONS] JOB COMMAND [ARG...]"));
-    }
-    words[0] = container(cx, &JobTaskArgs { rank, job: words[0].clone() }).await?;
-    let exec = ContainerExec {
-        detach: false,
-        detach_keys: None,
-        env,
-        env_files: Vec::new(),
-        interactive,
-        privileged: false,
-        tty,
-        user,
-        workdir,
-        words,
-    };
-    Box::pin(container::exec::run(cx, exec)).await
-}
-
 /// `hoist job top`
 pub async fn top(cx: &Context, args: JobTaskArgs) -> CommandResult {
     let container = container(cx, &args).await?;
@@ -97,10 +74,13 @@ pub async fn top(cx: &Context, args: JobTaskArgs) -> CommandResult {
 }
 
 async fn container(cx: &Context, args: &JobTaskArgs) -> Result<String, Failure> {
-    let tasks = tasks(cx, &args.job).await?;
-    let task = tasks.iter().find(|task| task.slot == args.rank + 1);
+    container_of(&tasks(cx, &args.job).await?, args.rank, &args.job)
+}
+
+pub fn container_of(tasks: &[Task], rank: u32, job: &str) -> Result<String, Failure> {
+    let task = tasks.iter().find(|task| task.slot == rank.saturating_add(1));
     task.and_then(|task| task.status.container_id.clone())
-        .ok_or_else(|| Failure::new(format!("task {} of job {} is not running", args.rank, args.job)))
+        .ok_or_else(|| Failure::new(format!("task {rank} of job {job} is not running")))
 }
 
 pub async fn tasks(cx: &Context, job: &str) -> Result<Vec<Task>, Failure> {

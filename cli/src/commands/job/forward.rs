@@ -2,16 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::follow;
-use crate::{
-    CommandResult, Context, Exit,
-    args::job::ForwardArgs,
-    client::{Client, path_segment},
-    failure::Failure,
-};
+use super::{follow, port_listener::PortListener};
+use crate::{CommandResult, Context, Exit, args::job::ForwardArgs, client::path_segment, failure::Failure};
 
 /// A local address and a port in the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +15,7 @@ pub struct PortForward {
 }
 
 impl PortForward {
-    /// Parses `8888`, `9000:8888` or `0.0.0.0:9000:8888`. Without an address, only local programs can connect.
+    /// Parses `8888`, `9000:8888` or `0.0.0.0:9000:8888`. Without an address, only the user's own programs can connect.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let fail =
             |why: &str| Failure::usage(format!("-p {text:?} {why}")).hint("for example: -p 8888 or -p 9000:8888");
@@ -46,12 +40,10 @@ impl PortForward {
 }
 
 /// Starts to listen. Called before the job is submitted, so that a port in use is reported immediately.
-pub async fn listen(forwards: &[PortForward]) -> Result<Vec<(TcpListener, u16)>, Failure> {
+pub async fn listen(forwards: &[PortForward]) -> Result<Vec<(PortListener, u16)>, Failure> {
     let mut listeners = Vec::new();
     for PortForward { here, there } in forwards {
-        let listener = TcpListener::bind(here).await;
-        let listener = listener.map_err(|error| Failure::new(format!("cannot listen on {here}: {error}")))?;
-        listeners.push((listener, *there));
+        listeners.push((PortListener::bind(*here).await?, *there));
     }
     Ok(listeners)
 }
@@ -59,41 +51,32 @@ pub async fn listen(forwards: &[PortForward]) -> Result<Vec<(TcpListener, u16)>,
 /// Forwards connections until the returned handles are dropped.
 pub fn serve(
     cx: &Context,
-    listeners: Vec<(TcpListener, u16)>,
+    listeners: Vec<(PortListener, u16)>,
     container: &str,
 ) -> Result<Vec<AbortOnDropHandle<()>>, Failure> {
     let mut running = Vec::new();
     for (listener, port) in listeners {
-        let here = listener.local_addr()?;
+        let here = listener.address();
         cx.printer.say(format!("forwarding http://{here} to port {port} of the job"));
-        let (client, container) = (cx.client.clone(), container.to_owned());
-        running.push(AbortOnDropHandle::new(tokio::spawn(async move {
-            let mut talks = tokio::task::JoinSet::new();
-            loop {
-                tokio::select! {
-                    Ok((stream, _)) = listener.accept() => {
-                        let (client, container) = (client.clone(), container.clone());
-                        talks.spawn(async move { forward_connection(&client, stream, &container, port).await });
-                    }
-                    Some(_) = talks.join_next() => {}
-                    else => return,
-                }
+        if listener.is_public() {
+            cx.printer.say(format!("anyone who reaches {here} can connect; without an address, only you can"));
+        }
+
+        let client = cx.client.clone();
+        let path = format!("/hoist/v1/containers/{}/connect", path_segment(container));
+        let connect = move || {
+            let client = client.clone();
+            let path = path.clone();
+            async move {
+                let asked = client.post(path).query("port", port.to_string()).upgrade("hoist-frames").await;
+                let (stream, _) =
+                    asked.inspect_err(|error| tracing::debug!("cannot forward a connection: {error}")).ok()?;
+                Some(stream)
             }
-        })));
+        };
+        running.push(AbortOnDropHandle::new(tokio::spawn(async move { listener.forward(connect).await })));
     }
     Ok(running)
-}
-
-/// Forwards a connection. If the container cannot be reached, the connection is closed.
-async fn forward_connection(client: &Client, mut stream: TcpStream, container: &str, port: u16) {
-    let path = format!("/hoist/v1/containers/{}/connect", path_segment(container));
-    let asked = client.post(path).query("port", port.to_string()).upgrade("hoist-frames").await;
-    match asked {
-        Ok((mut upgraded, _)) => {
-            let _ = tokio::io::copy_bidirectional(&mut stream, &mut upgraded).await;
-        }
-        Err(error) => tracing::debug!("cannot forward a connection: {error}"),
-    }
 }
 
 /// `hoist job forward`

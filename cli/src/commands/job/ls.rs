@@ -32,6 +32,7 @@ pub const JOB_HEADINGS: &[(&str, &str)] = &[
     ("ExitCode", "EXIT CODE"),
     ("Nodes", "NODES"),
     ("Reason", "REASON"),
+    ("Remarks", "REMARKS"),
     ("Expected", "EXPECTED"),
     ("Labels", "LABELS"),
     ("Waits", "WAITS"),
@@ -47,16 +48,25 @@ const JOB_TABLE: ListLayout<'_> = ListLayout {
 
 /// Lists jobs.
 pub async fn run(cx: &Context, args: JobLsArgs) -> CommandResult {
-    let jobs = selected_jobs(cx, &args.which).await?;
+    // Scripts pass the output of -q to commands that only work on their user's jobs.
+    let jobs = listed_jobs(cx, &args.which, !args.quiet).await?;
     let shown = jobs.iter().filter(|job| args.all || args.which.state.is_some() || !job.status.state.is_final());
     let now = Timestamp::now();
     let rows = if args.quiet || args.format.format.is_some() {
         shown.map(|job| row(job, now)).collect()
     } else {
-        collapse_arrays(shown.collect(), now).into_iter().map(|(_, row)| row).collect()
+        collapse_arrays(shown.collect(), now).into_iter().map(|(job, row)| row.set("Reason", explain(job))).collect()
     };
     JOB_TABLE.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
+}
+
+/// Returns a job's reason, or else its remarks, for the table that has no column for them.
+fn explain(job: &Job) -> String {
+    let remarks = job.remarks();
+    let is_bare = ["", "held"].contains(&job.status.reason.as_str());
+
+    if is_bare && !remarks.is_empty() { remarks.join(", ") } else { job.status.reason.clone() }
 }
 
 /// Returns the table rows. The jobs of an array that are in the same state share one row, except running ones.
@@ -68,6 +78,7 @@ pub fn collapse_arrays(jobs: Vec<&Job>, now: Timestamp) -> Vec<(&Job, ListRow)> 
             let alike = |(first, _): &&mut (&Job, Vec<u32>)| {
                 let (one, other) = (&first.status, &job.status);
                 other.state != JobState::Running
+                    && first.remarks() == job.remarks()
                     && (one.state, one.held, first.spec.priority) == (other.state, other.held, job.spec.priority)
             };
             let index = job.array.map_or(0, |array| array.index);
@@ -97,10 +108,19 @@ pub fn ranges(numbers: &[u32]) -> String {
 
 /// Returns the jobs that the flags select.
 pub async fn selected_jobs(cx: &Context, which: &JobFilterArgs) -> Result<Vec<Job>, Failure> {
-    let state = which.state.as_deref().map(state).transpose()?;
-    let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", which.me).read().await?;
+    listed_jobs(cx, which, false).await
+}
+
+/// With `others`, the list includes what the rules show of other users' jobs.
+async fn listed_jobs(cx: &Context, which: &JobFilterArgs, others: bool) -> Result<Vec<Job>, Failure> {
+    let only_suspended = which.state.as_deref() == Some("suspended");
+    let state = which.state.as_deref().filter(|_| !only_suspended).map(state).transpose()?;
+
+    let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", which.me).flag("others", others).read().await?;
     jobs.retain(|job| {
-        state.is_none_or(|state| job.status.state == state) && which.user.as_ref().is_none_or(|user| job.user == *user)
+        state.is_none_or(|state| job.status.state == state)
+            && (!only_suspended || job.is_suspended())
+            && which.user.as_ref().is_none_or(|user| job.user == *user)
     });
     Ok(jobs)
 }
@@ -108,24 +128,21 @@ pub async fn selected_jobs(cx: &Context, which: &JobFilterArgs) -> Result<Vec<Jo
 fn state(text: &str) -> Result<JobState, Failure> {
     json::from_value(&text.replace([' ', '-'], "_").into()).map_err(|_| {
         Failure::usage(format!(
-            "invalid --state {text:?}: expected pending, running, completed, failed, cancelled or timed_out"
+            "invalid --state {text:?}: expected pending, running, suspended, completed, failed, cancelled or timed_out"
         ))
     })
 }
 
 /// Returns a job's fields for templates.
 pub fn row(job: &Job, now: Timestamp) -> ListRow {
-    let since = |from: Option<Timestamp>, to: Timestamp| {
-        from.map(|from| unit::format_duration(whole_seconds(to.duration_since(from)))).unwrap_or_default()
-    };
     let status = &job.status;
-    let time = match status.state {
-        JobState::Pending => String::new(),
-        JobState::Running => since(status.started, now),
-        _ => since(status.started, status.ended.unwrap_or(now)),
+    let time = match status.started {
+        Some(_) => unit::format_duration(std::time::Duration::from_secs(job.run_time(now).as_secs())),
+        None => String::new(),
     };
     let state = match (status.state, &status.leaving) {
         (JobState::Running, Some(_)) => "ending".to_owned(),
+        (JobState::Running, None) if job.is_suspended() => "suspended".to_owned(),
         (JobState::Pending, _) if status.held => "held".to_owned(),
         (state, _) => state.to_string(),
     };
@@ -146,6 +163,7 @@ pub fn row(job: &Job, now: Timestamp) -> ListRow {
         .set("ExitCode", status.exit_code.map(|code| code.to_string()).unwrap_or_default())
         .set("Nodes", status.node_names.join(" "))
         .set("Reason", status.reason.clone())
+        .set("Remarks", job.remarks().join(", "))
         .set("Expected", status.expected.map(|at| at.to_string()).unwrap_or_default())
         .labels(&job.spec.labels)
 }

@@ -1,26 +1,33 @@
 //! Commands for jobs and their queue.
 
+mod attend;
 mod batch;
 mod change;
 mod combined_output;
 mod cron;
 mod depend;
+mod enter;
 mod exported;
 mod flags;
 mod follow;
 mod forward;
+mod linked_dirs;
 mod ls;
 mod mail;
 mod options;
 mod own_image;
+pub(super) mod port_listener;
 mod pyxis;
 mod queue;
 mod request;
+mod request_variables;
 mod sbatch;
 mod script;
 mod service;
 mod shell;
 mod show;
+mod signal;
+mod signals;
 pub mod slurm;
 mod start_time;
 mod steps;
@@ -33,6 +40,7 @@ use hoist_proto::spec::Job;
 pub(super) use flags::{partition_image, resolve};
 pub(super) use ls::{describe_each, whole_seconds};
 pub use queue::queue;
+pub(super) use request::{given as container_of_flags, time_limit};
 pub use usage::usage;
 
 use hoist_docker::JOB_CONTAINER_HEADER;
@@ -62,7 +70,7 @@ pub async fn run(cx: &Context, command: JobCommand) -> CommandResult {
         C::Show(args) => show::run(cx, args).await,
         C::Logs(args) => follow::logs(cx, args).await,
         C::Attach(args) => follow::attach(cx, args).await,
-        C::Exec(args) => follow::exec(cx, args).await,
+        C::Exec(args) => enter::exec(cx, args).await,
         C::Top(args) => follow::top(cx, args).await,
         C::Forward(args) => forward::run(cx, args).await,
         C::Cron { command } => cron::run(cx, command).await,
@@ -70,7 +78,10 @@ pub async fn run(cx: &Context, command: JobCommand) -> CommandResult {
         C::Update(args) => change::update(cx, args).await,
         C::Hold(args) => change::run(cx, args, "hold").await,
         C::Release(args) => change::run(cx, args, "release").await,
-        C::Requeue(args) => change::run(cx, args, "requeue").await,
+        C::Requeue(args) => change::run(cx, args.action, if args.hold { "requeue-hold" } else { "requeue" }).await,
+        C::Suspend(args) => change::run(cx, args, "suspend").await,
+        C::Resume(args) => change::run(cx, args, "resume").await,
+        C::Kill(args) => change::kill(cx, args).await,
         C::Wait(args) => change::wait(cx, args).await,
         C::Rm(args) => change::remove(cx, args).await,
     }

@@ -53,6 +53,7 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "container-readonly", OptionArity::Nothing, Switch("--read-only")),
     known("", "no-container-remap-root", OptionArity::Nothing, Switch("--as-me")),
     known("", "no-container-entrypoint", OptionArity::Nothing, Switch("--entrypoint=")),
+    known("", "rank-variables", OptionArity::Nothing, Switch("--rank-variables")),
     // Options that need special handling.
     known("c", "cpus-per-task", Value, Special),
     known("C", "constraint", Value, Special),
@@ -76,6 +77,7 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "mem", Value, Special),
     known("", "mem-per-cpu", Value, Special),
     known("", "mem-per-gpu", Value, Special),
+    known("", "tmp", Value, Special),
     known("", "mincpus", Value, Special),
     known("", "nice", Maybe, Special),
     known("", "no-requeue", OptionArity::Nothing, Special),
@@ -107,13 +109,17 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "propagate", Maybe, Special),
     known("", "tasks-per-node", Value, Special),
     known("", "test-only", OptionArity::Nothing, Special),
-    // Options that request the default behaviour.
+    // Options that only become variables of the job.
     known("", "get-user-env", Maybe, OptionHandling::Nothing),
+    known("", "container-remap-root", OptionArity::Nothing, OptionHandling::Nothing),
+    // Options that only `salloc` and `srun --jobid` use.
+    known("", "no-shell", OptionArity::Nothing, Advice),
+    known("r", "relative", Value, Advice),
+    // Options that request the default behaviour.
     known("", "ignore-pbs", OptionArity::Nothing, OptionHandling::Nothing),
     known("v", "verbose", OptionArity::Nothing, OptionHandling::Nothing),
     known("u", "unbuffered", OptionArity::Nothing, OptionHandling::Nothing),
     known("", "container-writable", OptionArity::Nothing, OptionHandling::Nothing),
-    known("", "container-remap-root", OptionArity::Nothing, OptionHandling::Nothing),
     known("", "container-entrypoint", OptionArity::Nothing, OptionHandling::Nothing),
     // Options that are hints for Slurm's scheduler, or purely informational.
     known("", "acctg-freq", Value, Advice),
@@ -146,7 +152,8 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "power", Value, Advice),
     known("", "prefer", Value, Advice),
     known("", "profile", Value, Advice),
-    known("q", "qos", Value, Advice),
+    known("q", "qos", Value, Special),
+    known("", "preemptible", OptionArity::Nothing, Switch("--preemptible")),
     known("", "reboot", OptionArity::Nothing, Advice),
     known("", "reservation", Value, Advice),
     known("", "resv-ports", Maybe, Advice),
@@ -158,7 +165,6 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "thread-spec", Value, Advice),
     known("", "threads-per-core", Value, Advice),
     known("", "time-min", Value, Advice),
-    known("", "tmp", Value, Advice),
     known("", "tres-bind", Value, Advice),
     known("", "use-min-nodes", OptionArity::Nothing, Advice),
     known("", "wait-all-nodes", Value, Advice),

@@ -60,7 +60,7 @@ fn read(text: &str) -> Result<QueueSpec, String> {
 }
 
 async fn list(cx: &Context, format: Option<&str>) -> CommandResult {
-    let jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
+    let jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("others", true).read().await?;
     let now = Timestamp::now();
     let mut waiting: Vec<&Job> = jobs.iter().filter(|job| job.status.state == JobState::Pending).collect();
     // Sorted by the expected start, as far as it is known.

@@ -33,6 +33,11 @@ pub fn request(
         }
         None => given(flags)?,
     };
+    if flags.job.rank_variables && batch.is_none() && flags.job.tasks.unwrap_or(1) == 1 {
+        // For a session, which the queue does not give them. Later values take precedence.
+        let single = ["RANK=0", "LOCAL_RANK=0", "WORLD_SIZE=1", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=29500"];
+        container.env.splice(..0, single.map(str::to_owned));
+    }
     let each = take_resources(&mut container.resources)?;
     let is_for_slurm = batch.as_ref().is_some_and(|batch| batch.is_for_slurm);
     let separate_nodes = batch.as_ref().is_some_and(|batch| batch.separate_nodes);
@@ -50,7 +55,7 @@ pub fn request(
 const SLURM_KILL_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns the container for the flags, which are parsed as in `hoist run`.
-pub(super) fn given(flags: &SubmitFlags) -> Result<ContainerSpec, Failure> {
+pub fn given(flags: &SubmitFlags) -> Result<ContainerSpec, Failure> {
     let mut create = flags.create();
     // The name belongs to the job; the containers of each attempt have other names.
     create.lifecycle.name = None;
@@ -115,11 +120,15 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         each,
         layout,
         separate_nodes: false,
+        preemptible: job.preemptible,
+        all_memory: job.all_memory,
         mail: mail::from_flags(job)?,
         constraints: job.constraints.clone(),
         time_limit: time_limit(job.time.as_deref())?,
         warning: job.signal.as_deref().map(warning).transpose()?,
         grace: job.grace.as_deref().map(duration).transpose()?,
+        scratch: job.scratch.as_deref().map(|text| size("scratch", text)).transpose()?,
+        min_scratch: job.min_scratch.as_deref().map(|text| size("min-scratch", text)).transpose()?,
         retries: job.retries.unwrap_or_default(),
         checkpoint: job.checkpoint.then(|| JobCheckpoint { dir: job.checkpoint_dir.clone() }),
         depends: after.jobs,
@@ -133,7 +142,13 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         batch: None,
         session: None,
         replica: None,
+        login: None,
     })
+}
+
+fn size(flag: &str, text: &str) -> Result<u64, Failure> {
+    unit::parse_bytes(text)
+        .map_err(|_| Failure::usage(format!("invalid --{flag} {text:?}: expected a size such as 200g")))
 }
 
 /// Parses `--time`: `4h`, or Slurm's format where it is unambiguous: `4:00:00`, `1-12`, `UNLIMITED`. Zero means no

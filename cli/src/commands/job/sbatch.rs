@@ -69,6 +69,8 @@ pub struct SbatchOptions {
     pub job: Option<String>,
     /// The options that `srun` passes on to the step that it runs.
     pub of_steps: Vec<String>,
+    /// All options by their long names, with their values.
+    pub given: Vec<(&'static str, String)>,
     pub is_any: bool,
 }
 
@@ -109,6 +111,7 @@ impl SbatchOptions {
                 _ => {}
             }
             let value = value.unwrap_or_default();
+            self.given.push((option.name, value.clone()));
             match option.does {
                 OptionHandling::Flag(flag) => self.flags.push(format!("{flag}={value}")),
                 OptionHandling::Switch(flag) => self.flags.push(flag.to_owned()),
@@ -144,6 +147,11 @@ impl SbatchOptions {
             }
             "mail-user" if is_mailbox(value) => self.flags.push(format!("--mail-user={value}")),
             "mail-user" => self.passed_over.push(format!("--mail-user={value}")),
+            "qos" if value == "preemptible" => self.flags.push("--preemptible".into()),
+            "qos" => {
+                self.flags.retain(|flag| flag != "--preemptible");
+                self.passed_over.push("--qos".into());
+            }
             "test-only" => self.test_only = true,
             "no-container-mount-home" => self.without_home = true,
             "cpus-per-task" | "mincpus" => self.cpus = Some(count()?),
@@ -159,10 +167,14 @@ impl SbatchOptions {
                 self.flags.push(format!("--time={}s", time.as_secs()));
             }
             "mem" => match megabytes(value).ok_or_else(|| wrong("a size such as 16G"))? {
-                // Zero requests all of the node's memory, which needs no limit.
-                0 => {}
+                // The first flag replaces an earlier size.
+                0 => self.flags.extend(["--memory=0b".into(), "--all-memory".into()]),
                 bytes => self.flags.push(format!("--memory={bytes}b")),
             },
+            "tmp" => {
+                let bytes = megabytes(value).or_else(|| hoist_proto::unit::parse_bytes(value).ok());
+                self.flags.push(format!("--min-scratch={}b", bytes.ok_or_else(|| wrong("a size such as 100G"))?));
+            }
             "mem-per-cpu" => self.per_cpu = Some(megabytes(value).ok_or_else(|| wrong("a size such as 4G"))?),
             "mem-per-gpu" => self.per_gpu = Some(megabytes(value).ok_or_else(|| wrong("a size such as 64G"))?),
             "gpus" => self.gpus = Some(value.to_owned()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceReport, Job, JobState, LayerTransfer, RunReport},
+    spec::{DeviceReport, Job, JobCharge, JobState, LayerTransfer, RunReport},
     unit,
 };
 use hoist_toolbox::json;
@@ -78,8 +78,8 @@ fn of_requested(peak: u64, requested: u64) -> String {
 /// Describes the CPU time of a job, and its share of what the job had.
 fn cpu_time(job: &Job, report: &RunReport) -> String {
     let seconds = report.cpu_millis() as f64 / 1000.0;
-    let ran = job.status.ended.zip(job.status.started).map(|(end, start)| end.duration_since(start).as_secs_f64());
-    let had = ran.unwrap_or_default() * job.spec.each.nano_cpus as f64 / 1e9 * f64::from(job.spec.tasks);
+    let had =
+        job.run_time(Timestamp::now()).as_secs_f64() * job.spec.each.nano_cpus as f64 / 1e9 * f64::from(job.spec.tasks);
     if had > 0.0 {
         format!("{seconds:.1} s, {:.0} % of its CPUs", seconds / had * 100.0)
     } else {
@@ -96,15 +96,21 @@ pub fn describe_device(device: &DeviceReport) -> String {
     if known.is_empty() { "not measured".to_owned() } else { known.join(", ") }
 }
 
+fn describe_charge(charge: &JobCharge) -> String {
+    let devices = (charge.all_devices() * 100.0).round() / 100.0;
+    format!("{devices} GPUs, {} CPUs, {}", charge.nano_cpus as f64 / 1e9, unit::format_bytes_binary(charge.memory))
+}
+
 fn text(job: &Job) -> String {
     let status = &job.status;
     let mut lines: Vec<(&str, String)> = vec![
         ("Job", format!("{} {}", job.label(), job.spec.name)),
-        ("State", status.state.to_string()),
+        ("State", if job.is_suspended() { "suspended".to_owned() } else { status.state.to_string() }),
         ("User", job.user.clone()),
     ];
     let mut optional = |name, text: Option<String>| lines.extend(text.filter(|t| !t.is_empty()).map(|t| (name, t)));
     optional("Reason", Some(status.reason.clone()));
+    optional("Remarks", Some(job.remarks().join(", ")));
     optional("Project", job.spec.project.clone());
     optional("Partition", job.spec.partition.clone());
     optional("Priority", Some(job.spec.priority.to_string()));
@@ -112,6 +118,7 @@ fn text(job: &Job) -> String {
     optional("Command", Some(slurm::command(job)));
     optional("Tasks", Some(job.spec.tasks.to_string()));
     optional("Each has", Some(describe_resources(job)));
+    optional("Charged for", status.charge.as_deref().map(describe_charge));
     optional("Time limit", job.spec.time_limit.map(unit::format_duration));
     optional(
         "Warning",
@@ -127,6 +134,8 @@ fn text(job: &Job) -> String {
     optional("Submitted", Some(clock(job.meta.created)));
     optional("Expected", status.expected.filter(|_| status.state == JobState::Pending).map(clock));
     optional("Started", status.started.map(clock));
+    let suspended = Duration::from_secs(job.suspended_time(Timestamp::now()).as_secs());
+    optional("Suspended", status.suspension.map(|_| format!("for {} in all", unit::format_duration(suspended))));
     optional("Ends by", job.ends_by().filter(|_| !status.state.is_final()).map(clock));
     optional("Ended", status.ended.map(clock));
     optional("Exit code", status.exit_code.map(|code| code.to_string()));
@@ -142,6 +151,9 @@ fn text(job: &Job) -> String {
     optional("Energy", energy);
     optional("Attempts", Some(status.attempts.to_string()));
     optional("Before that", Some(status.before.clone()));
+    for attempt in &status.earlier {
+        optional("Earlier", Some(format!("{attempt} at {}", clock(attempt.ended))));
+    }
     optional("Nodes", Some(status.node_names.join(" ")));
     lines.into_iter().map(|(name, text)| format!("{:<11} {text}\n", format!("{name}:"))).collect()
 }

@@ -1,22 +1,16 @@
 //! `hoist job submit` and `hoist job run`
 
-use hoist_proto::spec::{Job, SubmittedJob};
+use hoist_proto::spec::SubmittedJob;
 
 use super::{
-    change::job_exit_code,
-    combined_output::{TaskLogOptions, follow_all},
+    attend::{AttendedJob, JobStreams},
     flags::{ResolvedJobFlags, resolve},
-    follow, forward,
-    forward::PortForward,
-    path,
+    forward::{self, PortForward},
+    signals::JobSignals,
 };
 use crate::{
     CommandResult, Context, Exit,
-    args::{
-        container::{AttachArgs, LogsArgs},
-        job::{JobRunArgs, SubmitArgs},
-    },
-    commands::container,
+    args::job::{JobRunArgs, SubmitArgs},
     credentials,
     failure::Failure,
     stream::terminal,
@@ -43,30 +37,14 @@ pub async fn send(cx: &Context, request: &hoist_proto::spec::JobRequest) -> Resu
     answer.map_err(|error| Failure::from(error).code(Failure::USAGE))
 }
 
-/// How long to wait for a job to finish after its container has exited.
-const JOB_FINISH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
-
-/// Returns the log options that follow a container's entire output until it exits.
-fn all_of(container: String) -> LogsArgs {
-    LogsArgs {
-        details: false,
-        follow: true,
-        since: None,
-        until: None,
-        tail: "all".into(),
-        timestamps: false,
-        container,
-    }
-}
-
-/// Submits a job, shows its output and exits with its exit code. An interrupt cancels the job.
+/// Submits a job, shows its output and exits with its exit code. A signal that ends the command cancels the job.
 pub async fn run(cx: &Context, args: JobRunArgs) -> CommandResult {
     let resolved = resolve(cx, args.submit).await?;
-    follow_new(cx, resolved).await
+    follow_new(cx, resolved, None).await
 }
 
-/// Submits and follows a job whose flags are already resolved.
-pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags) -> CommandResult {
+/// Submits and follows a job whose flags are already resolved. Without `streams`, the flags decide.
+pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags, streams: Option<JobStreams>) -> CommandResult {
     let flags = &mut resolved.flags;
     for (given, flag) in [(flags.job.array.is_some(), "--array"), (flags.job.cron.is_some(), "--cron")] {
         if given {
@@ -89,41 +67,17 @@ pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags) -> Command
             .hint("once the job runs, attach to one task with: hoist job attach --rank N JOB"));
     }
     let listeners = forward::listen(&forwards).await?;
-    let job = send(cx, &request).await?.number.to_string();
-    let follow = async {
-        let Some(container) = follow::until_started(cx, &job).await? else { return Ok(()) };
-        let _serving = forward::serve(cx, listeners, &container)?;
-        if tty || stdin {
-            let to = container.clone();
-            let attach = AttachArgs { detach_keys: None, no_stdin: !stdin, sig_proxy: true, logs: true, container: to };
-            if let Err(failure) = Box::pin(container::attach::run(cx, attach)).await {
-                // If the container has already exited, the job's completion will be reported soon, and only its output
-                // remains to be shown.
-                let path = format!("{}/wait", path(&job));
-                let ended = tokio::time::timeout(JOB_FINISH_TIMEOUT, cx.client.post(path).read::<Vec<Job>>()).await;
-                if !matches!(ended, Ok(Ok(_))) {
-                    return Err(failure);
-                }
-                container::logs::run(cx, all_of(container)).await?;
-            }
-        } else if several {
-            follow_all(cx, &job, &TaskLogOptions { tail: "all".into(), timestamps: false }).await?;
-        } else {
-            container::logs::run(cx, all_of(container)).await?;
-        }
-        Ok::<_, Failure>(())
-    };
-    tokio::select! {
-        done = follow => done?,
-        _ = tokio::signal::ctrl_c() => {
-            cx.printer.say(format!("cancelling job {job}"));
-            cx.client.post(format!("{}/cancel", path(&job))).done().await?;
-        }
-    }
-    let jobs: Vec<Job> = cx.client.post(format!("{}/wait", path(&job))).read().await?;
-    let Some(last) = jobs.first() else { return Ok(Exit::FAILED) };
-    if !last.status.reason.is_empty() {
-        cx.printer.say(format!("job {job} {}: {}", last.status.state, last.status.reason));
-    }
-    Ok(job_exit_code(last))
+    let streams = streams.unwrap_or(match (tty || stdin, several) {
+        (true, _) => JobStreams::Attached { has_input: stdin },
+        (false, true) => JobStreams::LogsOfAllTasks,
+        (false, false) => JobStreams::Log,
+    });
+
+    let signals = JobSignals::catch()?;
+    let number = send(cx, &request).await?.number;
+
+    // Reconnecting must not start a daemon that somebody has just stopped.
+    let cx = &Context { client: cx.client.without_autostart(), ..cx.clone() };
+    let job = AttendedJob::new(cx, number.to_string(), streams);
+    Box::pin(job.run(signals, |container| forward::serve(cx, listeners, container))).await
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hoist_proto::spec::{DeviceUsageTotals, UsageRow};
+use hoist_proto::spec::{DeviceBudget, DeviceUsageTotals, UsageRow};
 
 use crate::{
     CommandResult, Context, Exit,
@@ -48,6 +48,10 @@ const MILLIS_PER_HOUR: f64 = 3_600_000.0;
 
 /// Shows device and CPU hours.
 pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
+    if args.budgets {
+        return budgets(cx, args.format.as_deref()).await;
+    }
+
     for (flag, day) in [("since", &args.since), ("until", &args.until)] {
         if let Some(text) = day
             && text.parse::<jiff::civil::Date>().is_err()
@@ -138,6 +142,51 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
         })
         .collect();
     list.print(cx.printer, args.format.as_deref(), false, false, rows)?;
+    Ok(Exit::OK)
+}
+
+const BUDGET_LIST: ListLayout<'_> = ListLayout {
+    headings: &[
+        ("Kind", "KIND"),
+        ("Account", "ACCOUNT"),
+        ("DeviceHours", "DEVICE HOURS"),
+        ("Used", "USED"),
+        ("Reserved", "RESERVED"),
+        ("Left", "LEFT"),
+        ("Renews", "RENEWS"),
+    ],
+    columns: "{{.Kind}}\t{{.Account}}\t{{.DeviceHours}}\t{{.Used}}\t{{.Reserved}}\t{{.Left}}\t{{.Renews}}",
+    quiet: "{{.Account}}",
+    may_drop: &[],
+};
+
+/// Shows what is left of the device hours in the current period.
+async fn budgets(cx: &Context, format: Option<&str>) -> CommandResult {
+    let budgets: Vec<DeviceBudget> = cx.client.get("/hoist/v1/usage/budgets").read().await?;
+    let rows = budgets.iter().map(|budget| {
+        [
+            budget.kind.to_string(),
+            budget.name.clone(),
+            format!("{:.3}", budget.hours),
+            format!("{:.3}", budget.used_hours),
+            format!("{:.3}", budget.reserved_hours),
+            format!("{:.3}", budget.left_hours().max(0.0)),
+            budget.renews.strftime("%Y-%m-%d").to_string(),
+        ]
+    });
+
+    if format == Some("csv") {
+        cx.printer.line("kind,account,device_hours,used,reserved,left,renews")?;
+        for values in rows {
+            cx.printer.line(values.map(|value| cell(&value)).join(","))?;
+        }
+        return Ok(Exit::OK);
+    }
+
+    let rows = rows.map(|values| {
+        BUDGET_LIST.headings.iter().zip(values).fold(ListRow::new(), |row, ((field, _), value)| row.set(field, value))
+    });
+    BUDGET_LIST.print(cx.printer, format, false, false, rows.collect())?;
     Ok(Exit::OK)
 }
 

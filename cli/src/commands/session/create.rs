@@ -1,7 +1,7 @@
 //! `hoist session create`
 
 use hoist_proto::{
-    spec::{RunAs, SessionSpec},
+    spec::{RunAs, Session, SessionSpec},
     unit,
 };
 
@@ -18,7 +18,7 @@ use crate::{
 
 pub async fn run(cx: &Context, args: SessionCreateArgs) -> CommandResult {
     let SessionCreateArgs { session: name, idle, submit: mut flags } = args;
-    let idle = unit::parse_duration(&idle).map_err(|error| Failure::usage(format!("--idle: {error}")))?;
+    let idle = parse_idle(&idle)?;
     reject_batch_flags(&flags)?;
     if flags.words.is_empty() && flags.job.image.is_none() && flags.job.service.is_none() {
         let image = job::partition_image(cx, flags.job.partition.as_ref()).await?;
@@ -33,14 +33,23 @@ pub async fn run(cx: &Context, args: SessionCreateArgs) -> CommandResult {
     let submitter = is_local.then(submitter);
     request.spec.session = Some(SessionSpec { idle: (!idle.is_zero()).then_some(idle), submitter });
     let auth = credentials::header_for(cx, &request.spec.container.image)?;
-    let sent = cx.client.post(SESSIONS_PATH).header_opt("x-registry-auth", auth).json(&request)?.done().await;
-    sent.map_err(|error| Failure::from(error).code(Failure::USAGE))?;
+    let sent = cx.client.post(SESSIONS_PATH).header_opt("x-registry-auth", auth).json(&request)?.read().await;
+    let session: Session = sent.map_err(|error| Failure::from(error).code(Failure::USAGE))?;
+    if let Some(allowed) = session.idle.filter(|allowed| *allowed < idle) {
+        cx.printer
+            .say(format!("the queue's rules stop it when it has been idle for {}", unit::format_duration(allowed)));
+    }
+
     cx.printer.line(&name)?;
     if cx.printer.err_is_terminal() {
         cx.printer
             .say(format!("connect with ssh {name}{HOST_SUFFIX}; hoist session ssh-config prints the entry for it"));
     }
     Ok(Exit::OK)
+}
+
+pub(super) fn parse_idle(text: &str) -> Result<std::time::Duration, Failure> {
+    unit::parse_duration(text).map_err(|error| Failure::usage(format!("--idle: {error}")))
 }
 
 fn submitter() -> RunAs {

@@ -42,7 +42,7 @@ pub async fn remove(cx: &Context, args: SessionRmArgs) -> CommandResult {
     .await
 }
 
-async fn stop_one(cx: &Context, name: &str) -> Result<(), Failure> {
+pub(super) async fn stop_one(cx: &Context, name: &str) -> Result<(), Failure> {
     let session = cx.client.post(format!("{}/stop", path(name))).read().await?;
     wait_while(cx, name, session, &[SessionState::Stopping]).await.map(drop)
 }

@@ -10,6 +10,7 @@ use crate::{
     CommandResult, Context, Exit,
     args::session::SessionLsArgs,
     commands::job::describe_each,
+    failure::Failure,
     format::{ListLayout, ListRow},
 };
 
@@ -40,6 +41,12 @@ pub async fn run(cx: &Context, args: SessionLsArgs) -> CommandResult {
     let quiet = if args.all { "{{.User}}/{{.Name}}" } else { SESSION_TABLE.quiet };
     ListLayout { quiet, ..SESSION_TABLE }.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
+}
+
+/// Prints the list with only this session.
+pub(super) fn print(cx: &Context, format: Option<&str>, session: Session) -> Result<(), Failure> {
+    SESSION_TABLE.print(cx.printer, format, false, false, vec![row(session)])?;
+    Ok(())
 }
 
 fn row(session: Session) -> ListRow {

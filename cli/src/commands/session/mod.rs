@@ -5,6 +5,7 @@ mod lifecycle;
 mod ls;
 mod open;
 mod ssh;
+mod update;
 
 use hoist_docker::JOB_CONTAINER_HEADER;
 
@@ -31,6 +32,7 @@ pub async fn run(cx: &Context, command: SessionCommand) -> CommandResult {
         C::Ls(args) => ls::run(cx, args).await,
         C::Start(args) => lifecycle::start(cx, args).await,
         C::Stop(args) => lifecycle::stop(cx, args).await,
+        C::Update(args) => update::run(cx, args).await,
         C::Rm(args) => lifecycle::remove(cx, args).await,
         C::Open(args) => open::run(cx, args).await,
         C::SshConfig(args) => ssh_config(&args, cx.printer),

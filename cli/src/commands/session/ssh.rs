@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use hoist_ssh::SshServer;
+use hoist_proto::spec::{JobBatch, Session, SessionHostKey};
+use hoist_ssh::{SshLogin, SshServer};
 
-use super::{HOST_SUFFIX, lifecycle};
+use super::{HOST_SUFFIX, lifecycle, path};
 use crate::{
     CommandResult, Context, Exit,
     args::session::{SessionProxyArgs, SshConfigArgs},
@@ -33,7 +34,7 @@ pub fn ssh_config(args: &SshConfigArgs, printer: Printer) -> CommandResult {
     // The first line break completes a file that lacks its last one.
     printer.text(format!(
         "
-# Hoist's sessions. The login that runs the command proves who both sides are, so there is no host key to check.
+# Hoist's sessions. The login that runs the command proves who both sides are, so the host key need not be checked.
 Host *{HOST_SUFFIX}
     ProxyCommand {login}hoist session proxy %h
     StrictHostKeyChecking no
@@ -48,12 +49,29 @@ pub async fn proxy(cx: &Context, args: SessionProxyArgs) -> CommandResult {
     let name = args.session.strip_suffix(HOST_SUFFIX).unwrap_or(&args.session);
     let server = SshServer::on_standard_streams()?;
     let container = lifecycle::running(cx, name).await?;
+
+    let session: Session = cx.client.get(path(name)).read().await?;
+    let login = SshLogin {
+        container: container.clone(),
+        host_key: host_key(cx, name).await?,
+        accepts_locale: session.image == JobBatch::NODE_FILES_IMAGE,
+        printer: cx.printer,
+    };
+
     let stopped = async {
         container.wait().await;
         tokio::time::sleep(LAST_OUTPUT_TIME).await;
     };
     tokio::select! {
-        served = server.serve(container.clone()) => served.map(|()| Exit::OK),
+        served = server.serve(login) => served.map(|()| Exit::OK),
         () = stopped => Err(lifecycle::ended(cx, name).await),
+    }
+}
+
+async fn host_key(cx: &Context, name: &str) -> Result<SessionHostKey, Failure> {
+    match cx.client.post(format!("{}/host-key", path(name))).read().await {
+        // An older daemon does not know the route, and refuses unknown ones to users without root.
+        Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(SessionHostKey { seed: hoist_toolbox::random() }),
+        answer => Ok(answer?),
     }
 }

@@ -22,8 +22,14 @@ impl ControlApi {
             let file = task.spec.container.files.iter().rfind(|file| file.target == JobBatch::TOKEN_FILE)?;
             let is_valid = matches!(&file.content, FileContent::Inline(own) if is_same_secret(own, token));
             let run_as = job.spec.container.run_as.as_ref().unwrap_or(process);
-            let caller =
-                QueueCaller { user: job.user.clone(), uid: job.uid, run_as: Some(run_as.clone()), job: Some(id) };
+            let caller = QueueCaller {
+                user: job.user.clone(),
+                uid: job.uid,
+                run_as: Some(run_as.clone()),
+                job: Some(id),
+                login: job.spec.login.clone(),
+                ..QueueCaller::default()
+            };
             (is_valid && run_as.uid == process.uid).then_some(caller)
         })
     }

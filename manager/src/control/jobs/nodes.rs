@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use hoist_proto::spec::{
-    Availability, DeviceCounts, JobState, Node, NodeState, QueueCaller, QueueNode, QueueNodeChange,
-};
+use hoist_proto::spec::{Availability, DeviceCounts, Node, NodeState, QueueCaller, QueueNode, QueueNodeChange};
 use hoist_scheduler::holds_devices;
 use hoist_store::Tables;
 
 use super::ControlApi;
 use crate::{
     control::ControlError,
-    jobs::{QueuePassView, is_admin},
+    jobs::{QueuePassView, health, is_admin},
 };
 
 /// The node label with the reason for which an admin has paused it.
@@ -23,11 +21,12 @@ impl ControlApi {
         let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
             let view = QueuePassView::of(tables, now, None);
+            let bookings = view.input().bookings;
             let mut nodes: Vec<QueueNode> = Vec::new();
-            for (place, node) in view.nodes.iter().enumerate() {
+            for ((place, node), load) in view.nodes.iter().enumerate().zip(view.loads(tables)) {
                 let description = &node.description;
                 let is_there = node.status.state == NodeState::Ready;
-                let takes = node.spec.availability == Availability::Active;
+                let takes = node.spec.availability == Availability::Active && node.status.fault.is_none();
                 let members = view.partitions.iter().filter(|(_, members)| members.get(place) == Some(&true));
                 let mut shown = QueueNode {
                     name: node.display_name().to_owned(),
@@ -36,6 +35,11 @@ impl ControlApi {
                     nano_cpus: description.nano_cpus,
                     memory: description.memory,
                     partitions: members.map(|(partition, _)| partition.name.clone()).collect(),
+                    reservations: bookings
+                        .iter()
+                        .filter(|one| one.nodes.contains(&place))
+                        .map(|one| one.name.clone())
+                        .collect(),
                     features: node
                         .spec
                         .labels
@@ -43,19 +47,17 @@ impl ControlApi {
                         .filter(|(_, value)| *value == "true")
                         .map(|(name, _)| name.clone())
                         .collect(),
-                    gres: gres(tables, node),
-                    reason: node.spec.labels.get(PAUSE_REASON_LABEL).filter(|_| !takes).cloned().unwrap_or_default(),
+                    gres: gres(tables, node, &load.blocked_gpus),
+                    blocked_gpus: load.blocked_gpus,
+                    jobs: load.jobs,
+                    taken_nano_cpus: load.amount.nano_cpus,
+                    taken_memory: load.amount.memory,
+                    reason: reason(node),
                     ..QueueNode::default()
                 };
                 for kind in &description.devices {
                     let count = u32::try_from(kind.devices.len()).unwrap_or(u32::MAX);
                     shown.devices.insert(kind.name.clone(), count);
-                }
-                for job in tables.open_jobs().filter(|job| job.status.state == JobState::Running) {
-                    let tasks = job.status.nodes.iter().filter(|id| **id == node.id).count() as u64;
-                    shown.jobs += u32::from(tasks > 0);
-                    shown.taken_nano_cpus += job.spec.each.nano_cpus.saturating_mul(tasks);
-                    shown.taken_memory += job.spec.each.memory.saturating_mul(tasks);
                 }
                 nodes.push(shown);
             }
@@ -89,6 +91,9 @@ impl ControlApi {
                         named.len()
                     )));
                 };
+                if !change.paused {
+                    health::set_fault(tx, id, None)?;
+                }
                 tx.modify::<Node>(id, |node| {
                     node.spec.labels.remove(PAUSE_REASON_LABEL);
                     node.spec.availability = if change.paused { Availability::Pause } else { Availability::Active };
@@ -102,8 +107,15 @@ impl ControlApi {
     }
 }
 
+/// Returns why a node takes no jobs: an admin's reason, its fault, or both.
+fn reason(node: &Node) -> String {
+    let of_admin = node.spec.labels.get(PAUSE_REASON_LABEL).filter(|_| node.spec.availability != Availability::Active);
+    let of_fault = node.status.fault.as_ref().map(|fault| &fault.reason);
+    of_admin.into_iter().chain(of_fault).cloned().collect::<Vec<_>>().join("; ")
+}
+
 /// Counts a node's devices by the names with which `--gres` requests them.
-fn gres(tables: &Tables, node: &Node) -> BTreeMap<String, DeviceCounts> {
+fn gres(tables: &Tables, node: &Node, blocked: &[String]) -> BTreeMap<String, DeviceCounts> {
     let assigned: Vec<_> =
         tables.tasks_on(&node.id).filter(|task| holds_devices(task)).flat_map(|task| &task.devices).collect();
     let mut counts: BTreeMap<String, DeviceCounts> = BTreeMap::new();
@@ -112,9 +124,10 @@ fn gres(tables: &Tables, node: &Node) -> BTreeMap<String, DeviceCounts> {
         for device in &kind.devices {
             let name = short_model(&device.facts.model).map_or(class.to_owned(), |model| format!("{class}:{model}"));
             let is_assigned = assigned.iter().any(|one| one.kind == kind.name && one.name == device.name);
+            let is_blocked = blocked.contains(&format!("{}={}", kind.name, device.name));
             let counts = counts.entry(name).or_default();
             counts.total += 1;
-            counts.used += u32::from(is_assigned || !device.held.is_empty());
+            counts.used += u32::from(is_assigned || is_blocked || !device.held.is_empty());
         }
     }
     counts

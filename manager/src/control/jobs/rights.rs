@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use hoist_proto::spec::{JobBatch, JobRequest, JobSpec, QueueCaller, RunAs, SeccompChoice, private_image_owner};
+use hoist_proto::spec::{
+    JobBatch, JobLogin, JobRequest, JobSpec, QueueCaller, RunAs, SeccompChoice, private_image_owner,
+};
 use hoist_store::Tables;
 use hoist_toolbox::SYSTEM_DIRS;
 
@@ -19,6 +21,13 @@ pub(in crate::control) fn restrict(
     caller: &QueueCaller,
     request: &mut JobRequest,
 ) -> Result<(), ControlError> {
+    let is_for_other = request.user.as_ref().is_some_and(|user| *user != caller.user);
+    request.spec.login = caller.login.clone().map(|login| JobLogin {
+        is_for_other: login.is_for_other || is_for_other,
+        granted_priority: None,
+        ..login
+    });
+
     let node_files = request.spec.container.image == JobBatch::NODE_FILES_IMAGE;
     let of_session = request.spec.session.as_mut().and_then(|session| session.submitter.take());
     // Those who may use the daemon can choose another user for their session.

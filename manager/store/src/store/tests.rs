@@ -48,6 +48,8 @@ pub(crate) fn task(service: &Service) -> Task {
         devices: Vec::new(),
         signal: None,
         checkpoint_on_stop: false,
+        job_orders: Default::default(),
+        freeze: None,
         replaces: None,
         rejected_on: Vec::new(),
         is_on_trial: false,

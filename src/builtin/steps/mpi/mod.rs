@@ -12,13 +12,13 @@ mod pmix;
 use std::{
     io::{self, Read},
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    process::Command,
     sync::Arc,
     thread,
     time::Duration,
 };
 
 use exchange::Exchange;
-pub use pmi::connect_task;
 
 use super::task::StepTask;
 
@@ -61,6 +61,13 @@ impl MpiServers {
     pub fn is_in_use(&self) -> bool {
         !self.exchange.lock().active.is_empty()
     }
+}
+
+/// Completes the command of a task, which has all its variables and inherits none. The result must be kept until the
+/// task has started.
+pub fn connect_task(command: &mut Command) -> io::Result<Option<TcpStream>> {
+    interfaces::apply(command, true);
+    pmi::connect_task(command)
 }
 
 /// Serves each connection to a new port in a separate thread, and returns the port.

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobCondition, JobState, RunReport, WaitCause},
+    spec::{EndCause, Job, JobCharge, JobCondition, JobState, RunReport, WaitCause},
 };
 
 use super::super::{ls::whole_seconds, start_time};
@@ -58,7 +58,6 @@ const UNSUPPORTED_FIELDS: &[&str] = &[
     "stdin",
     "stdout",
     "submitline",
-    "suspended",
     "systemcomment",
     "systemcpu",
     "threads",
@@ -80,8 +79,16 @@ pub struct SlurmJobRow<'a> {
 
 /// Returns the state in Slurm's terms: the long form, and the one with two letters.
 pub fn state(job: &Job) -> (&'static str, &'static str) {
+    // Of the waiting jobs, only the records of earlier attempts have an end.
+    let was_requeued = job.status.state == JobState::Pending && job.status.ended.is_some();
+    let cause = job.status.end_cause.filter(|_| was_requeued || job.status.state == JobState::Failed);
+
     match job.status.state {
+        _ if cause == Some(EndCause::Preempted) => ("PREEMPTED", "PR"),
+        _ if cause == Some(EndCause::NodeFailure) => ("NODE_FAIL", "NF"),
+        JobState::Pending if was_requeued => ("REQUEUED", "RQ"),
         JobState::Pending => ("PENDING", "PD"),
+        JobState::Running if job.is_suspended() => ("SUSPENDED", "S"),
         JobState::Running if job.status.leaving.is_some() => ("COMPLETING", "CG"),
         JobState::Running => ("RUNNING", "R"),
         JobState::Completed | JobState::Failed if ran_out_of_memory(job) => ("OUT_OF_MEMORY", "OOM"),
@@ -91,6 +98,11 @@ pub fn state(job: &Job) -> (&'static str, &'static str) {
         JobState::TimedOut if job.status.started.is_none() => ("DEADLINE", "DL"),
         JobState::TimedOut => ("TIMEOUT", "TO"),
     }
+}
+
+/// Returns a job's partition. The managers name it, unless the rules have none.
+pub fn partition(job: &Job) -> &str {
+    job.spec.partition.as_deref().unwrap_or("default")
 }
 
 fn ran_out_of_memory(job: &Job) -> bool {
@@ -181,12 +193,19 @@ impl SlurmJobRow<'_> {
     }
 
     pub fn seconds(&self) -> u64 {
-        let status = &self.job.status;
-        let until = status.ended.unwrap_or(self.now);
-        status.started.map_or(0, |started| whole_seconds(until.duration_since(started)).as_secs())
+        self.job.run_time(self.now).as_secs()
+    }
+
+    /// Returns what the job keeps from others, if it has started and that is more than its request.
+    fn charge(&self) -> Option<&JobCharge> {
+        self.job.status.started.and(self.job.status.charge.as_deref())
     }
 
     pub fn cpus(&self) -> u64 {
+        self.charge().map_or(0, |charge| charge.nano_cpus.div_ceil(1_000_000_000)).max(self.requested_cpus())
+    }
+
+    fn requested_cpus(&self) -> u64 {
         let each = self.job.spec.each.nano_cpus.div_ceil(1_000_000_000).max(1);
         each * u64::from(self.job.spec.tasks.max(1))
     }
@@ -195,6 +214,10 @@ impl SlurmJobRow<'_> {
     fn reason(&self) -> &'static str {
         let status = &self.job.status;
         match status.state {
+            JobState::Failed if status.end_cause == Some(EndCause::NodeFailure) => "NodeDown",
+            JobState::Failed if status.end_cause == Some(EndCause::Preempted) => "None",
+            JobState::Pending if status.ended.is_some() => "None",
+            JobState::Pending if status.held && status.held_by_admin => "JobHeldAdmin",
             JobState::Pending if status.held => "JobHeldUser",
             JobState::Pending => match status.wait_cause {
                 Some(WaitCause::BeginTime) => "BeginTime",
@@ -202,6 +225,7 @@ impl SlurmJobRow<'_> {
                 Some(WaitCause::Priority) => "Priority",
                 Some(WaitCause::ArrayLimit) => "JobArrayTaskLimit",
                 Some(WaitCause::Quota) => "AssociationResourceLimit",
+                Some(WaitCause::Owner) => "InvalidAccount",
                 _ => "Resources",
             },
             JobState::TimedOut => "TimeLimit",
@@ -211,18 +235,20 @@ impl SlurmJobRow<'_> {
         }
     }
 
-    fn resources(&self) -> String {
+    /// Lists what the job has requested, or what it is charged.
+    fn resources(&self, charge: Option<&JobCharge>) -> String {
         let each = &self.job.spec.each;
         let tasks = u64::from(self.job.spec.tasks.max(1));
-        let mut parts = vec![format!("cpu={}", self.cpus())];
-        if each.memory > 0 {
-            parts.push(format!("mem={}M", (each.memory >> 20) * tasks));
-        }
+        let requested: i64 = each.all_requests().iter().filter_map(|request| request.count).sum();
+
+        let cpus = charge.map_or(self.requested_cpus(), |_| self.cpus());
+        let megabytes = charge.map_or((each.memory >> 20) * tasks, |charge| charge.memory >> 20);
+        let gpus = charge.map_or(requested.max(0).unsigned_abs() * tasks, |charge| charge.devices.ceil() as u64);
+
+        let mut parts = vec![format!("cpu={cpus}")];
+        parts.extend((megabytes > 0).then(|| format!("mem={megabytes}M")));
         parts.push(format!("node={tasks}"));
-        let gpus: i64 = each.all_requests().iter().filter_map(|request| request.count).sum();
-        if gpus > 0 {
-            parts.push(format!("gres/gpu={}", gpus.unsigned_abs() * tasks));
-        }
+        parts.extend((gpus > 0).then(|| format!("gres/gpu={gpus}")));
         parts.join(",")
     }
 
@@ -287,7 +313,7 @@ impl SlurmJobRow<'_> {
             "user" | "username" => job.user.clone(),
             "uid" | "userid" => job.uid.map(|uid| uid.to_string()).unwrap_or_default(),
             "account" => spec.project.clone().unwrap_or_else(|| if long { String::new() } else { "(null)".into() }),
-            "partition" => spec.partition.clone().unwrap_or_else(|| "default".to_owned()),
+            "partition" => partition(job).to_owned(),
             "state" => state(job).0.to_owned(),
             "statecompact" => state(job).1.to_owned(),
             "elapsed" | "timeused" => format_slurm_duration(self.seconds(), long),
@@ -307,7 +333,8 @@ impl SlurmJobRow<'_> {
                 (ended, _) => at(ended),
             },
             "nnodes" | "numnodes" | "reqnodes" | "allocnodes" => spec.tasks.to_string(),
-            "ncpus" | "numcpus" | "reqcpus" | "alloccpus" => self.cpus().to_string(),
+            "reqcpus" => self.requested_cpus().to_string(),
+            "ncpus" | "numcpus" | "alloccpus" => self.cpus().to_string(),
             "ntasks" | "numtasks" => {
                 let steps = spec.batch.as_ref().map_or(0, |batch| batch.tasks);
                 if steps > 0 { steps } else { spec.tasks }.to_string()
@@ -327,13 +354,18 @@ impl SlurmJobRow<'_> {
                 let (code, signal) = exit_code_and_signal(job);
                 format!("{code}:{signal}")
             }
-            "restarts" | "restartcnt" => status.attempts.saturating_sub(1).to_string(),
+            "restarts" | "restartcnt" => {
+                status.attempts.saturating_sub(1 + status.refused_attempts.unwrap_or(0)).to_string()
+            }
             "command" => super::scontrol::command(job),
             "workdir" => super::scontrol::submit_dir(job),
-            "reqtres" | "tres" | "alloctres" | "tres-alloc" => self.resources(),
+            "reqtres" => self.resources(None),
+            "tres" | "alloctres" | "tres-alloc" => self.resources(self.charge()),
             "dependency" if status.wait_cause == Some(WaitCause::Dependency) => self.dependencies(),
             "dependency" => "(null)".to_owned(),
             "cluster" => "hoist".to_owned(),
+            "suspended" => format_slurm_duration(job.suspended_time(self.now).as_secs(), long),
+            "qos" if job.is_preemptible() => "preemptible".to_owned(),
             "qos" => "normal".to_owned(),
             "batchhost" => status.node_names.first().cloned().unwrap_or_else(|| "n/a".to_owned()),
             "mincpus" | "cpus-per-task" => spec.each.nano_cpus.div_ceil(1_000_000_000).max(1).to_string(),
@@ -359,7 +391,41 @@ impl SlurmJobRow<'_> {
 
 #[cfg(test)]
 mod tests {
+    use hoist_proto::{
+        id::JobId,
+        spec::{JobStatus, RecordMeta},
+    };
+
     use super::*;
+
+    #[test]
+    fn end_causes_name_the_state_only_of_attempts_that_they_have_ended() {
+        let shown = |job_state, cause, has_ended: bool| {
+            let status = JobStatus {
+                state: job_state,
+                end_cause: Some(cause),
+                ended: has_ended.then_some(Timestamp::UNIX_EPOCH),
+                ..JobStatus::default()
+            };
+            let job = Job {
+                id: JobId::random(),
+                meta: RecordMeta::default(),
+                number: 1,
+                array: None,
+                user: "ann".into(),
+                uid: None,
+                spec: std::sync::Arc::default(),
+                status,
+            };
+            state(&job).0
+        };
+
+        assert_eq!(shown(JobState::Failed, EndCause::NodeFailure, true), "NODE_FAIL");
+        assert_eq!(shown(JobState::Failed, EndCause::Preempted, true), "PREEMPTED");
+        assert_eq!(shown(JobState::Pending, EndCause::Preempted, true), "PREEMPTED");
+        assert_eq!(shown(JobState::Pending, EndCause::Preempted, false), "PENDING");
+        assert_eq!(shown(JobState::Cancelled, EndCause::Preempted, true), "CANCELLED");
+    }
 
     #[test]
     fn durations_are_formatted_like_slurm() {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::fields::{SlurmJobRow, exit_code_and_signal, state};
 
 /// Returns a number in Slurm's form for values that may be missing.
-fn number(value: Option<i64>) -> Value {
+pub fn number(value: Option<i64>) -> Value {
     json!({ "set": value.is_some(), "infinite": false, "number": value.unwrap_or(0) })
 }
 
@@ -41,6 +41,7 @@ pub fn accounted_job(entry: SlurmJobRow<'_>) -> Value {
             "end": second(status.ended),
             "start": second(status.started),
             "submission": job.meta.created.as_second(),
+            "suspended": job.suspended_time(entry.now).as_secs(),
             "total": { "seconds": cpu_millis / 1000, "microseconds": cpu_millis % 1000 * 1000 },
         },
         "user": job.user,
@@ -75,6 +76,7 @@ pub fn job(entry: SlurmJobRow<'_>) -> Result<Value, serde_json::Error> {
         ("nodes", json!(status.node_names.join(","))),
         ("partition", json!(get("partition"))),
         ("priority", count("priority")),
+        ("qos", json!(get("qos"))),
         ("start_time", time(status.started.or(status.expected))),
         ("state_reason", json!(get("reason"))),
         ("submit_time", time(Some(job.meta.created))),

@@ -4,12 +4,15 @@ mod accounts;
 mod fields;
 mod getopt;
 mod json;
+mod node_json;
+mod reservations;
 mod sacct;
 mod scancel;
 mod scontrol;
 mod seff;
 mod sinfo;
 mod squeue;
+mod srun;
 mod submit;
 mod table;
 
@@ -51,8 +54,8 @@ pub async fn run(cx: &Context, name: &str, args: SlurmArgs) -> CommandResult {
     }
     match name {
         "sbatch" => Box::pin(submit::sbatch(cx, words)).await,
-        "srun" => Box::pin(submit::srun(cx, words)).await,
-        "salloc" => Box::pin(submit::salloc(cx, words)).await,
+        "srun" => Box::pin(srun::srun(cx, words)).await,
+        "salloc" => Box::pin(srun::salloc(cx, words)).await,
         "squeue" => squeue::run(cx, &words).await,
         "sinfo" => sinfo::run(cx, &words).await,
         "scancel" => scancel::run(cx, &words).await,

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState},
+    spec::{EarlierAttempt, Job, JobState, JobStatus, JobSuspension, RunReport},
 };
 
 use super::{
@@ -62,10 +62,14 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         return Err(Failure::usage(format!("sacct: unexpected argument {word:?}")));
     }
     if options.has("helpformat") {
-        cx.printer.line("JobID JobIDRaw JobName User UID Account Partition State ExitCode Submit Eligible Start End Elapsed ElapsedRaw Timelimit NNodes NCPUS NTasks ReqMem ReqTRES AllocTRES MaxRSS TotalCPU UserCPU SystemCPU TRESUsageInMax NodeList Priority Reason Restarts WorkDir")?;
+        cx.printer.line("JobID JobIDRaw JobName User UID Account Partition State ExitCode Submit Eligible Start End Elapsed ElapsedRaw Suspended QOS Timelimit NNodes NCPUS NTasks ReqMem ReqTRES AllocTRES MaxRSS TotalCPU UserCPU SystemCPU TRESUsageInMax NodeList Priority Reason Restarts WorkDir")?;
         return Ok(Exit::OK);
     }
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
+    if options.has("duplicates") {
+        jobs = jobs.into_iter().flat_map(with_earlier_attempts).collect();
+    }
+
     let at = |name: &str| options.value(name).map(|text| parse_time_flag(name, text)).transpose();
     let (mut since, until) = (at("starttime")?, at("endtime")?);
     if since.is_none() && !options.has("jobs") {
@@ -145,6 +149,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
                 "jobid" | "jobidraw" => format!("{}.batch", value(column)),
                 "jobname" => "batch".to_owned(),
                 "user" | "uid" | "partition" | "timelimit" | "priority" | "qos" => String::new(),
+                "state" if ["RQ", "PR", "NF"].contains(&state(job).1) => "CANCELLED".to_owned(),
                 "state" => state(job).0.to_owned(),
                 _ => value(column),
             }));
@@ -152,6 +157,27 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     }
     cx.printer.text(text)?;
     Ok(Exit::OK)
+}
+
+/// Returns a record for each earlier attempt of a job, followed by the job itself.
+fn with_earlier_attempts(mut job: Job) -> Vec<Job> {
+    let attempts = std::mem::take(&mut job.status.earlier);
+    let status = |attempt: EarlierAttempt| JobStatus {
+        state: attempt.state,
+        end_cause: attempt.end_cause,
+        exit_code: attempt.exit_code.filter(|_| attempt.state != JobState::Pending),
+        report: attempt.out_of_memory.then(|| RunReport { out_of_memory: true, ..RunReport::default() }),
+        attempts: attempt.number,
+        started: Some(attempt.started),
+        ended: Some(attempt.ended),
+        suspension: Some(JobSuspension { since: None, earlier: attempt.suspended }),
+        node_names: attempt.nodes,
+        ..JobStatus::default()
+    };
+
+    let mut records: Vec<Job> = attempts.into_iter().map(|one| Job { status: status(one), ..job.clone() }).collect();
+    records.push(job);
+    records
 }
 
 /// Shortens a value that is wider than its column, with a plus as its last character.

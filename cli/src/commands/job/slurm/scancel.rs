@@ -1,14 +1,14 @@
 //! `scancel`
 
-use hoist_proto::spec::{Job, Task};
+use hoist_proto::spec::Job;
 
 use super::{
-    super::path,
+    super::{path, signal::JobSignal},
     fields::is_in_state,
     getopt::{OptionSpec, ParsedOptions},
     squeue::{matches_job_id, retain},
 };
-use crate::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
+use crate::{CommandResult, Context, Exit, failure::Failure};
 
 const SCANCEL_OPTIONS: &[OptionSpec] = &[
     ("u", "user", true),
@@ -32,9 +32,10 @@ const SCANCEL_OPTIONS: &[OptionSpec] = &[
 /// Cancels jobs, or sends them a signal.
 pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     let options = ParsedOptions::read("scancel", words, SCANCEL_OPTIONS)?;
-    if options.has("batch") {
-        return Err(Failure::usage("scancel: --batch is not supported: signals are sent to all processes of the job"));
-    }
+    let signal =
+        options.value("signal").map(|name| JobSignal::from_flags(name, options.has("batch"), options.has("full")));
+    let signal = signal.transpose()?;
+
     let chosen = ["user", "me", "name", "jobname", "state", "partition", "account", "nodelist"];
     let chooses = chosen.iter().any(|name| options.has(name));
     if options.rest.is_empty() && !chooses {
@@ -64,8 +65,8 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         if is_whole { names.push(number) } else { names.extend(same.iter().map(Job::label)) }
     }
     for name in names {
-        let done = match options.value("signal") {
-            Some(signal) => kill(cx, &name, signal).await,
+        let done = match signal {
+            Some(signal) => signal.send(cx, &name).await.map(drop),
             None => cx.client.post(format!("{}/cancel", path(&name))).done().await.map_err(Failure::from),
         };
         if let Err(failure) = done {
@@ -74,14 +75,4 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         }
     }
     Ok(exit)
-}
-
-async fn kill(cx: &Context, job: &str, signal: &str) -> Result<(), Failure> {
-    let tasks: Vec<Task> = cx.client.get(format!("{}/tasks", path(job))).read().await?;
-    let running = tasks.iter().filter(|task| !task.status.state.is_final());
-    for container in running.filter_map(|task| task.status.container_id.as_ref()) {
-        let path = format!("/containers/{}/kill", path_segment(container));
-        cx.client.post(path).query("signal", signal).done().await?;
-    }
-    Ok(())
 }

@@ -6,9 +6,10 @@ use hoist_proto::{
 };
 
 use super::{
-    super::{jobs_named, path, request::time_limit, start_time::parse_time_flag, values},
+    super::{change::set_time, jobs_named, path, start_time::parse_time_flag, values},
     fields::{SlurmJobRow, format_slurm_duration, state},
     getopt::split,
+    node_json, reservations,
     sinfo::gres,
 };
 use crate::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
@@ -39,6 +40,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
             cx.printer.text(hosts.iter().map(|host| format!("{host}\n")).collect::<String>())?;
             Ok(Exit::OK)
         }
+        ("show", ["res" | "reservation" | "reservations", names @ ..]) => reservations::show(cx, names, one_line).await,
         ("show", ["config"]) => {
             let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
             let age = rules.keep_hours.seconds();
@@ -53,9 +55,9 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
             cx.printer.text(lines.map(|(name, value)| format!("{name:<23} = {value}\n")).concat())?;
             Ok(Exit::OK)
         }
-        ("hold" | "uhold", ids @ [_, ..]) => each(cx, ids, "hold").await,
-        ("release", ids @ [_, ..]) => each(cx, ids, "release").await,
-        ("requeue", ids @ [_, ..]) => each(cx, ids, "requeue").await,
+        ("hold" | "release" | "requeue" | "suspend" | "resume", ids @ [_, ..]) => each(cx, ids, verb, None).await,
+        ("uhold", ids @ [_, ..]) => each(cx, ids, "hold?owner=true", None).await,
+        ("requeuehold", ids @ [_, ..]) => each(cx, ids, "requeue-hold", None).await,
         ("update", changes) if changes.iter().any(|word| word.to_lowercase().starts_with("nodename=")) => {
             update_nodes(cx, changes).await
         }
@@ -66,17 +68,49 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
             Ok(Exit::OK)
         }
         _ => Err(Failure::usage(format!("unsupported command: scontrol {}", words.join(" "))).hint(
-            "supported commands: show job, node, partition, hostnames or config; hold, release, requeue, update \
-            JobId=…, update NodeName=…, ping",
+            "supported commands: show job, node, partition, reservation, hostnames or config; hold, uhold, release, \
+            requeue, requeuehold, suspend, resume, update JobId=…, update NodeName=…, ping",
         )),
     }
 }
 
-async fn each(cx: &Context, ids: &[&str], verb: &str) -> CommandResult {
-    for id in ids.iter().flat_map(|ids| split(ids)) {
-        cx.client.post(format!("{}/{verb}", path(&id))).done().await?;
+/// Sends a request for each job. Failures are reported and do not stop the others.
+async fn each(cx: &Context, lists: &[&str], verb: &str, change: Option<&JobChange>) -> CommandResult {
+    let mut exit = Exit::OK;
+
+    for id in job_ids(lists)? {
+        let mut request = cx.client.post(format!("{}/{verb}", path(&id)));
+        if let Some(change) = change {
+            request = request.json(change)?;
+        }
+
+        if let Err(error) = request.done().await {
+            cx.printer.failure(&Failure::from(error));
+            exit = Exit::FAILED;
+        }
     }
-    Ok(Exit::OK)
+    Ok(exit)
+}
+
+/// Expands lists such as `JobId=12,13_[1-3]`.
+fn job_ids(lists: &[&str]) -> Result<Vec<String>, Failure> {
+    let mut ids = Vec::new();
+
+    for list in lists {
+        let list = match list.split_once('=') {
+            Some((key, list)) if ["job", "jobid"].contains(&key.to_lowercase().as_str()) => list,
+            Some((key, _)) if key.eq_ignore_ascii_case("state") => {
+                return Err(Failure::usage(format!("scontrol: {list} is not supported")));
+            }
+            _ => list,
+        };
+
+        for id in split(list) {
+            let expanded = if id.contains("_[") { values::hosts(&id) } else { None };
+            ids.extend(expanded.unwrap_or_else(|| vec![id]));
+        }
+    }
+    Ok(ids)
 }
 
 /// Changes a job, with arguments such as `JobId=12 TimeLimit=8:00:00 Priority=5`.
@@ -88,9 +122,15 @@ async fn update(cx: &Context, changes: &[&str]) -> CommandResult {
             word.split_once('=').ok_or_else(|| Failure::usage(format!("scontrol: {word:?} is not KEY=VALUE")))?;
         match key.to_lowercase().as_str() {
             "jobid" | "job" => job = Some(value.to_owned()),
-            "timelimit" => {
-                let time = values::time(value).ok_or_else(|| Failure::usage(format!("invalid TimeLimit={value}")))?;
-                change.time_limit = time_limit(Some(&format!("{}s", time.as_secs())))?;
+            "timelimit" | "timelimit+" | "timelimit-" => {
+                let sign = key.trim_start_matches(char::is_alphabetic);
+                let parse = |text: &str| values::time(text).ok_or_else(|| Failure::usage(format!("invalid {word}")));
+                set_time(&mut change, &format!("{sign}{value}"), parse)?;
+            }
+            "arraytaskthrottle" => {
+                let invalid =
+                    |_| Failure::usage(format!("invalid {word}: expected a number of jobs, or 0 for no limit"));
+                change.at_once = Some(value.parse().map_err(invalid)?);
             }
             "priority" => {
                 change.priority = Some(value.parse().map_err(|_| Failure::usage(format!("invalid Priority={value}")))?);
@@ -101,16 +141,14 @@ async fn update(cx: &Context, changes: &[&str]) -> CommandResult {
             "deadline" => change.deadline = Some(parse_time_flag("Deadline", value)?),
             _ => {
                 return Err(Failure::usage(format!("scontrol: {key} cannot be changed")).hint(
-                    "for a JobId, you can change TimeLimit, Priority, Partition, Account, StartTime and Deadline",
+                    "for a JobId, you can change TimeLimit, Priority, Partition, Account, StartTime, Deadline and \
+                    ArrayTaskThrottle",
                 ));
             }
         }
     }
     let job = job.ok_or_else(|| Failure::usage("scontrol: update needs JobId=NUMBER or NodeName=NAME"))?;
-    for id in split(&job) {
-        cx.client.post(format!("{}/update", path(&id))).json(&change)?.done().await?;
-    }
-    Ok(Exit::OK)
+    each(cx, &[&job], "update", Some(&change)).await
 }
 
 /// Drains or resumes nodes, with arguments such as `NodeName=g1 State=DRAIN Reason=fan`.
@@ -164,7 +202,7 @@ pub fn submit_dir(job: &Job) -> String {
 }
 
 /// Formats a record's pairs on several lines, or all on one.
-fn record(lines: &[Vec<(&str, String)>], one_line: bool) -> String {
+pub fn record(lines: &[Vec<(&str, String)>], one_line: bool) -> String {
     let line = |pairs: &Vec<(&str, String)>| {
         pairs.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
     };
@@ -197,6 +235,7 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
     let mut first = vec![("JobId", job.slurm_id()), ("JobName", job.spec.name.clone())];
     if let Some(array) = job.array {
         first.splice(1..1, [("ArrayJobId", job.number.to_string()), ("ArrayTaskId", array.index.to_string())]);
+        first.splice(3..3, (array.at_once > 0).then(|| ("ArrayTaskThrottle", array.at_once.to_string())));
     }
     let output = files("--output");
     vec![
@@ -205,11 +244,11 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
         vec![
             ("Priority", get("priority")),
             ("Account", entry.get("account", false).unwrap_or_default()),
-            ("QOS", "normal".into()),
+            ("QOS", get("qos")),
         ],
         vec![("JobState", state(job).0.into()), ("Reason", get("reason")), ("Dependency", get("dependency"))],
         vec![
-            ("Requeue", "1".into()),
+            ("Requeue", u8::from(job.spec.batch.as_ref().is_none_or(|batch| !batch.once)).to_string()),
             ("Restarts", get("restarts")),
             ("BatchFlag", u8::from(job.spec.batch.is_some()).to_string()),
             ("ExitCode", get("exitcode")),
@@ -221,6 +260,7 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
             ("EndTime", get("end")),
             ("Deadline", job.spec.deadline.map_or("N/A".into(), super::fields::local)),
         ],
+        vec![("SuspendTime", job.suspended_since().map_or("None".into(), super::fields::local))],
         vec![("Partition", get("partition"))],
         vec![("NodeList", if job.status.node_names.is_empty() { "(null)".into() } else { get("nodelist") })],
         vec![("NumNodes", get("nnodes")), ("NumCPUs", get("ncpus")), ("NumTasks", get("ntasks"))],
@@ -244,14 +284,6 @@ async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> CommandResu
     }
     let text = nodes.iter().map(|node| {
         let cpus = |nano: u64| (nano / 1_000_000_000).to_string();
-        let state = match (node.ready, node.drained, node.jobs) {
-            (true, _, 0) => "IDLE",
-            (true, ..) if node.taken_nano_cpus >= node.nano_cpus => "ALLOCATED",
-            (true, ..) => "MIXED",
-            (false, true, 0) => "IDLE+DRAIN",
-            (false, true, _) => "MIXED+DRAIN",
-            (false, false, _) => "DOWN",
-        };
         let lines = [
             vec![
                 ("NodeName", node.name.clone()),
@@ -260,7 +292,7 @@ async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> CommandResu
             ],
             vec![("Gres", gres(node, false)), ("GresUsed", gres(node, true))],
             vec![("RealMemory", (node.memory >> 20).to_string()), ("AllocMem", (node.taken_memory >> 20).to_string())],
-            vec![("State", state.to_owned())],
+            vec![("State", node_json::states(node).join("+"))],
             vec![("Partitions", node.partitions.join(","))],
         ];
         let reason =
@@ -291,11 +323,13 @@ async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> Comman
     let text = shown.map(|(place, (name, usual, most))| {
         let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(name)).collect();
         let cpus: u64 = members.iter().map(|node| node.nano_cpus / 1_000_000_000).sum();
+        let tier = rules.partition(Some(name)).and_then(|partition| partition.priority).unwrap_or(0);
         let lines = [
             vec![("PartitionName", name.clone())],
             vec![("Default", if place == 0 { "YES" } else { "NO" }.to_owned()), ("State", "UP".to_owned())],
             vec![("DefaultTime", hours(*usual, "NONE")), ("MaxTime", hours(*most, "UNLIMITED"))],
             vec![("Nodes", members.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(","))],
+            vec![("PriorityTier", tier.to_string())],
             vec![("TotalCPUs", cpus.to_string()), ("TotalNodes", members.len().to_string())],
         ];
         record(&lines, one_line)

@@ -33,13 +33,13 @@ fn report(job: &Job) -> String {
         format!("Nodes: {}", job.spec.tasks),
         format!("Cores per node: {}", entry.cpus() / u64::from(job.spec.tasks.max(1))),
     ]);
-    let Some((report, (end, start))) = job.status.report.as_ref().zip(job.status.ended.zip(job.status.started)) else {
+    let Some(report) = job.status.report.as_ref().filter(|_| job.status.ended.and(job.status.started).is_some()) else {
         lines.push("Efficiency is only available for jobs that have run and ended.".to_owned());
         return lines.join("\n") + "\n";
     };
     let time = |seconds| format_slurm_duration(seconds, true);
     let percent = |part: f64, whole: f64| if whole > 0.0 { part / whole * 100.0 } else { 0.0 };
-    let core_millis = end.duration_since(start).as_millis() as f64 * entry.cpus() as f64;
+    let core_millis = job.run_time(entry.now).as_millis() as f64 * entry.cpus() as f64;
     let efficiency = percent(report.cpu_millis() as f64, core_millis);
     lines.extend([
         format!("CPU Utilized: {}", time(report.cpu_millis() / 1000)),

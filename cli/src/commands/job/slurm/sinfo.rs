@@ -6,9 +6,10 @@ use super::{
     super::{ls::ranges, values::hosts},
     fields::format_slurm_duration,
     getopt::{OptionSpec, ParsedOptions},
+    node_json, reservations,
     table::{self, FormatSpecifiers},
 };
-use crate::{CommandResult, Context, Exit};
+use crate::{CommandResult, Context, Exit, failure::Failure};
 
 const SINFO_OPTIONS: &[OptionSpec] = &[
     ("h", "noheader", false),
@@ -28,6 +29,8 @@ const SINFO_OPTIONS: &[OptionSpec] = &[
     ("S", "sort", true),
     ("R", "list-reasons", false),
     ("d", "dead", false),
+    ("T", "reservation", false),
+    ("", "json", false),
 ];
 
 const SINFO_SPECIFIERS: FormatSpecifiers = &[
@@ -91,6 +94,13 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     if !["long", "summarize", "list-reasons"].iter().any(|name| options.has(name)) {
         options = options.with_variables(&[("SINFO_FORMAT", "format")]);
     }
+    if options.has("reservation") {
+        if options.has("json") {
+            return Err(Failure::usage("sinfo: --reservation cannot be combined with --json; use hoist queue rules"));
+        }
+        return reservations::list(cx, !options.has("noheader")).await;
+    }
+
     let mut nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     let mut rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     if rules.partitions.is_empty() {
@@ -111,6 +121,13 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         let names: Vec<String> = names.iter().filter_map(|list| hosts(list)).flatten().collect();
         nodes.retain(|node| names.contains(&node.name));
     }
+
+    if options.has("json") {
+        rules.partitions.retain(|partition| partitions.as_ref().is_none_or(|names| names.contains(&partition.name)));
+        cx.printer.line(hoist_toolbox::json::to_string_pretty(&node_json::document(&nodes, &rules.partitions))?)?;
+        return Ok(Exit::OK);
+    }
+
     let columns = match (options.value("Format"), options.value("format")) {
         (Some(names), _) => table::parse_field_list(names, ':', 20),
         (None, Some(format)) => table::parse_specifiers("sinfo", format, SINFO_SPECIFIERS)?,
@@ -180,12 +197,7 @@ fn value(group: &PartitionRow<'_>, field: &str) -> String {
             compress_hostlist(&group.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>())
         }
         "cpus" => cpus(node.nano_cpus).to_string(),
-        "cpusstate" => {
-            let (taken, all) = (cpus(node.taken_nano_cpus), cpus(node.nano_cpus));
-            let (idle, other) =
-                if node.ready { (all.saturating_sub(taken), 0) } else { (0, all.saturating_sub(taken)) };
-            format!("{taken}/{idle}/{other}/{all}")
-        }
+        "cpusstate" => node_json::cpu_counts(node).map(|count| count.to_string()).join("/"),
         "memory" => (node.memory >> 20).to_string(),
         "freemem" => (node.memory.saturating_sub(node.taken_memory) >> 20).to_string(),
         "gres" => gres(node, false),
@@ -216,7 +228,7 @@ pub fn gres(node: &QueueNode, used: bool) -> String {
 }
 
 /// Combines names, such as `gpu[1-3],login`.
-fn compress_hostlist(names: &[&str]) -> String {
+pub fn compress_hostlist(names: &[&str]) -> String {
     let split = |name: &str| {
         let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let number = &name[stem.len()..];

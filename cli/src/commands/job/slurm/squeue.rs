@@ -7,7 +7,7 @@ use hoist_proto::{
 
 use super::{
     super::{ls::ranges, values::hosts},
-    fields::{SlurmJobRow, is_in_state, local},
+    fields::{SlurmJobRow, is_in_state, local, partition},
     getopt::{OptionSpec, ParsedOptions},
     json,
     table::{self, FormatSpecifiers, SlurmColumn},
@@ -126,7 +126,8 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
 }
 
 async fn list(cx: &Context, options: &ParsedOptions) -> CommandResult {
-    let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", options.has("me")).read().await?;
+    let mut jobs: Vec<Job> =
+        cx.client.get("/hoist/v1/jobs").flag("me", options.has("me")).flag("others", true).read().await?;
     // Scripts wait for a job's end by this error. Slurm only reports it for a single job.
     if let Some([id]) = options.list("jobs").as_deref()
         && !jobs.iter().any(|job| matches_job_id(job, id))
@@ -203,7 +204,7 @@ pub fn retain(jobs: &mut Vec<Job>, options: &ParsedOptions) -> Result<(), Failur
     };
     jobs.retain(|job| {
         let user = any(&users, &job.user) || job.uid.is_some_and(|uid| any(&users, &uid.to_string()));
-        let partition = any(&partitions, job.spec.partition.as_deref().unwrap_or("default"));
+        let partition = any(&partitions, partition(job));
         let account = any(&accounts, job.spec.project.as_deref().unwrap_or_default());
         let on = nodes.as_ref().is_none_or(|nodes| job.status.node_names.iter().any(|name| nodes.contains(name)));
         user && partition && account && on && any(&names, &job.spec.name)
@@ -231,13 +232,21 @@ pub fn matches_job_id(job: &Job, id: &str) -> bool {
     })
 }
 
+fn line_key(job: &Job) -> (bool, bool, &str) {
+    (job.status.held, job.status.held_by_admin, partition(job))
+}
+
 /// Combines the waiting jobs of an array into one entry with their indices, unless `each` is set.
 pub fn grouped(jobs: &[Job], each: bool) -> Vec<(&Job, Option<String>)> {
     let mut entries: Vec<(&Job, Option<String>)> = Vec::new();
     for same in jobs.chunk_by(|one, next| one.number == next.number) {
         let waits = |job: &&Job| !each && job.array.is_some() && job.status.state == JobState::Pending;
-        let waiting: Vec<&Job> = same.iter().filter(waits).collect();
-        if let Some(first) = waiting.first() {
+        let mut waiting: Vec<&Job> = same.iter().filter(waits).collect();
+
+        // Single jobs of an array can be held, or moved to another partition.
+        waiting.sort_by_key(|job| line_key(job));
+        for waiting in waiting.chunk_by(|one, next| line_key(one) == line_key(next)) {
+            let first = waiting[0];
             let indices: Vec<u32> = waiting.iter().filter_map(|job| Some(job.array?.index)).collect();
             let at_once = first.array.map(|array| array.at_once).filter(|count| *count > 0);
             let at_once = at_once.map(|count| format!("%{count}")).unwrap_or_default();

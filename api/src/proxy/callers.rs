@@ -1,0 +1,44 @@
+//! Looks up the caller of a request once, so that no handler waits for a directory service.
+
+use axum::extract::Request;
+use hoist_manager::control::CallerRecording;
+use hoist_proto::spec::QueueCaller;
+
+use super::{RouteTarget, origin_node, workers};
+use crate::{
+    ApiState,
+    client_identity::{self, ClientIdentity},
+    error::ApiError,
+    user_database,
+};
+
+/// Returns the caller with their name, and notes them in the request.
+pub(super) async fn identify(
+    state: &ApiState,
+    peer: &ClientIdentity,
+    request: &mut Request,
+) -> Result<QueueCaller, ApiError> {
+    let mut caller = peer.caller();
+    let Some(uid) = caller.uid.filter(|uid| *uid != 0) else { return Ok(caller) };
+
+    let only_reads = request.method().is_safe();
+    let is_for_queue = peer.is_unprivileged()
+        || workers::route(request).is_some_and(|route| route.for_workers && route.place == RouteTarget::Leader);
+
+    if let Some(control) = state.member.control().filter(|_| is_for_queue) {
+        let is_for_leader = workers::route(request).is_some_and(|route| route.place == RouteTarget::Leader);
+        let recording = match state.member.other_leader() {
+            Some(_) => CallerRecording::Never,
+            None if only_reads || !is_for_leader => CallerRecording::IfPossible,
+            None => CallerRecording::Required,
+        };
+        let origin = origin_node(request.headers()).filter(|_| peer.speaks_for_others());
+        caller = control.identify(caller, origin, recording).await?;
+    } else if is_for_queue || !only_reads {
+        // The name grants nothing here. It is for the history of changes, and for a worker's list of its devices.
+        caller.user = user_database::account(uid).await.map_or(caller.user, |account| account.name);
+    }
+
+    client_identity::mark_identified(request, caller.clone());
+    Ok(caller)
+}

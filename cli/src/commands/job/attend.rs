@@ -1,0 +1,312 @@
+//! Ties a job to the command that waits for it: `srun`, `salloc` or `hoist job run`. The job gets the command's input
+//! and signals, and ends with it.
+
+use std::{
+    cell::{Cell, RefCell},
+    convert::Infallible,
+    pin::{Pin, pin},
+    time::Duration,
+};
+
+use hoist_proto::spec::Job;
+use jiff::Timestamp;
+use tokio::{
+    io::AsyncWriteExt,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    change::job_exit_code,
+    combined_output::{TaskLogOptions, follow_all},
+    follow, path,
+    signals::{CaughtSignal, JobSignals},
+};
+use crate::{
+    CommandResult, Context, Exit,
+    args::container::{AttachArgs, LogsArgs},
+    commands::container::{self, attach},
+    failure::Failure,
+    stream::DetachKeys,
+};
+
+/// How long to wait for a job to finish after its output has ended, before looking for another cause.
+const JOB_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The queue keeps the job of a command that cannot reach it for this long.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// An open request does not move to a new leader, so it is replaced this often.
+const ATTENDANCE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How a command is connected to the streams of its job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobStreams {
+    /// It shows the log of the first task.
+    Log,
+    LogsOfAllTasks,
+    /// It attaches to a program that is already running.
+    Attached {
+        has_input: bool,
+    },
+    /// The job's script waits for a line before it starts the program, so that no output has to come from the log,
+    /// which only holds text.
+    Piped,
+}
+
+/// A job that this command has just submitted.
+pub struct AttendedJob<'a> {
+    cx: &'a Context,
+    name: String,
+    streams: JobStreams,
+    /// The container of the current attempt's first task.
+    container: RefCell<Option<String>>,
+    wait: Cell<Option<PendingEnd<'a>>>,
+}
+
+type PendingEnd<'a> = Pin<Box<dyn Future<Output = Option<Job>> + 'a>>;
+
+/// How much of an attempt's output has been shown.
+#[derive(Clone, Copy)]
+enum Shown {
+    Nothing,
+    Until(Timestamp),
+    All,
+}
+
+impl<'a> AttendedJob<'a> {
+    pub fn new(cx: &'a Context, name: String, streams: JobStreams) -> Self {
+        Self { cx, name, streams, container: RefCell::default(), wait: Cell::default() }
+    }
+
+    /// Follows the job to its end, and returns its exit code. The result of `on_start`, which gets the first
+    /// container, is kept until then.
+    pub async fn run<T>(
+        &self,
+        mut signals: JobSignals,
+        on_start: impl FnOnce(&str) -> Result<T, Failure>,
+    ) -> CommandResult {
+        let mut following = pin!(self.follow(on_start));
+        let mut attending = pin!(self.show_presence());
+        let code = loop {
+            tokio::select! {
+                biased;
+                signal = signals.next() => match signal {
+                    CaughtSignal::End { code } => break code,
+                    CaughtSignal::Forward(name) => self.forward(name).await,
+                },
+                followed = &mut following => return match followed {
+                    Ok(exit) => Ok(exit),
+                    Err(failure) => {
+                        if let Err(also) = cancel(self.cx, &self.name).await {
+                            self.cx.printer.warn(also.message);
+                        }
+                        Err(failure)
+                    }
+                },
+                never = &mut attending => match never {},
+            }
+        };
+
+        cancel(self.cx, &self.name).await?;
+        // The job's last words are shown, unless the user insists.
+        tokio::select! {
+            _ = signals.next() => {}
+            _ = following => {}
+        }
+        Ok(Exit(code))
+    }
+
+    async fn forward(&self, signal: &str) {
+        let Some(container) = self.container.borrow().clone() else { return };
+        let request = self.cx.client.post(format!("/containers/{container}/kill")).query("signal", signal);
+        if !matches!(timeout(CANCEL_TIMEOUT, request.done()).await, Ok(Ok(()))) {
+            self.cx.printer.warn(format!("cannot send SIG{signal} to job {}; try scancel --signal", self.name));
+        }
+    }
+
+    /// Keeps a request open, whose end tells the queue that this process is gone. It also lasts while this process is
+    /// suspended.
+    async fn show_presence(&self) -> Infallible {
+        let mut open = None;
+        loop {
+            let request = self.cx.client.get(format!("{}/attend", path(&self.name))).lines();
+            // An older manager does not have this route, and does not cancel abandoned jobs either.
+            if let Ok(Ok(lines)) = timeout(ATTENDANCE_RENEWAL_INTERVAL, request).await {
+                let _ = timeout(ATTENDANCE_RENEWAL_INTERVAL, open.insert(lines).next::<()>()).await;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Shows the output of all attempts. It continues after a restart of a daemon, which the job survives.
+    async fn follow<T>(&self, on_start: impl FnOnce(&str) -> Result<T, Failure>) -> CommandResult {
+        let mut on_start = Some(on_start);
+        let mut kept = None;
+        let mut shown = Shown::Nothing;
+        let mut last_contact = Instant::now();
+        loop {
+            let asked_at = Instant::now();
+            let started = follow::until_started(self.cx, &self.name).await;
+            // A request that fails after a long time has been waiting for the start.
+            if started.is_ok() || asked_at.elapsed() > CANCEL_TIMEOUT {
+                last_contact = Instant::now();
+            }
+
+            match started {
+                Ok(Some(container)) => {
+                    kept = kept.or(on_start.take().map(|call| call(&container)).transpose()?);
+                    if self.container.replace(Some(container.clone())).as_ref() != Some(&container) {
+                        shown = Shown::Nothing;
+                    }
+                    shown = self.show(&container, shown).await?;
+                    last_contact = Instant::now();
+                }
+                Ok(None) => shown = Shown::All,
+                Err(failure) if is_permanent(&failure) || last_contact.elapsed() > OUTAGE_TIMEOUT => {
+                    return Err(failure);
+                }
+                Err(_) => {}
+            }
+
+            if let Some(job) = self.ended().await {
+                let container = self.container.borrow().clone();
+                if let Some(container) = container {
+                    self.show(&container, shown).await?;
+                }
+                return Ok(self.report(&job));
+            }
+        }
+    }
+
+    /// Shows an attempt's output until it ends or the connection is lost.
+    async fn show(&self, container: &str, shown: Shown) -> Result<Shown, Failure> {
+        let since = match shown {
+            Shown::Nothing => None,
+            Shown::Until(time) => Some(time),
+            Shown::All => return Ok(shown),
+        };
+        let is_running = async || attach::target(self.cx, container).await.map(|target| target.state.running);
+        let streams = match is_running().await {
+            _ if self.streams == JobStreams::LogsOfAllTasks => self.streams,
+            Ok(true) => self.streams,
+            Ok(false) => JobStreams::Log,
+            Err(_) => return Ok(shown),
+        };
+
+        let result = Box::pin(self.connect(container, streams, since)).await;
+        let lost_at = Timestamp::now();
+        let is_attached = matches!(streams, JobStreams::Attached { .. });
+        match result {
+            Err(failure) if failure.is_quiet() || is_output_closed() => return Err(failure),
+            // The container has exited since it was looked at.
+            Err(failure) if streams == JobStreams::Piped && failure.status == Some(409) => return Ok(shown),
+            Err(_) if is_attached && is_running().await == Ok(false) => return Ok(shown),
+            // The script would wait for its line forever.
+            Err(failure) if is_permanent(&failure) && streams == JobStreams::Piped => return Err(failure),
+            Err(failure) if is_permanent(&failure) => {
+                self.cx.printer.warn(format!("cannot show the output of job {}: {failure}", self.name));
+                return Ok(Shown::All);
+            }
+            // The user may have detached.
+            Ok(()) if is_attached => return Ok(Shown::All),
+            Ok(()) if self.ended().await.is_some() || is_running().await == Ok(false) => return Ok(Shown::All),
+            Ok(()) | Err(_) => {}
+        }
+
+        if since.is_none() {
+            let name = &self.name;
+            self.cx.printer.warn(format!(
+                "lost the streams of job {name}, and reconnecting; piped input ends here, and hoist job logs {name} has \
+                 the exact output"
+            ));
+        }
+        Ok(Shown::Until(lost_at))
+    }
+
+    async fn connect(&self, container: &str, streams: JobStreams, since: Option<Timestamp>) -> Result<(), Failure> {
+        let cx = self.cx;
+        let container = container.to_owned();
+        match streams {
+            JobStreams::Piped if since.is_none() => {
+                let target = attach::target(cx, &container).await?;
+                let options = attach::AttachStreamOptions { logs: true, running: true };
+                let (mut stream, kind) = attach::open(cx, &target, true, options, &None).await?;
+                // The session notices a connection that is already closed.
+                let _ = stream.write_all(b"\n").await.and(stream.flush().await);
+
+                let session = attach::session(&target, kind.as_deref(), true, false, DetachKeys::parse(None)?);
+                session.run(cx, stream, &mut ()).await.map(drop)
+            }
+            JobStreams::Attached { has_input } => {
+                let logs = since.is_none();
+                let args = AttachArgs { detach_keys: None, no_stdin: !has_input, sig_proxy: false, logs, container };
+                attach::run(cx, args).await.map(drop)
+            }
+            JobStreams::LogsOfAllTasks => {
+                let tail = if since.is_none() { "all" } else { "0" }.to_owned();
+                follow_all(cx, &self.name, &TaskLogOptions { tail, timestamps: false }).await
+            }
+            JobStreams::Log | JobStreams::Piped => {
+                if streams == JobStreams::Piped {
+                    // The script may still wait for its line; the end of its input releases it.
+                    let options = attach::AttachStreamOptions { logs: false, running: true };
+                    attach::open(cx, &attach::target(cx, &container).await?, true, options, &None).await?;
+                }
+
+                let since = since.map(|time| time.to_string());
+                let tail = "all".to_owned();
+                let args =
+                    LogsArgs { details: false, follow: true, since, until: None, tail, timestamps: false, container };
+                container::logs::run(cx, args).await.map(drop)
+            }
+        }
+    }
+
+    /// Returns the job if it ends within a moment. The request is kept for the next call, because a daemon does not
+    /// notice that a client has stopped waiting.
+    async fn ended(&self) -> Option<Job> {
+        let cx = self.cx;
+        let route = format!("{}/wait", path(&self.name));
+        let ask = async move { cx.client.post(route).read::<Vec<Job>>().await.ok()?.pop() };
+        let mut request = self.wait.take().unwrap_or_else(|| Box::pin(ask));
+
+        let Ok(job) = timeout(JOB_FINISH_TIMEOUT, &mut request).await else {
+            self.wait.set(Some(request));
+            return None;
+        };
+        if job.is_none() {
+            sleep(RETRY_INTERVAL).await;
+        }
+        job
+    }
+
+    fn report(&self, job: &Job) -> Exit {
+        if !job.status.reason.is_empty() {
+            self.cx.printer.say(format!("job {} {}: {}", self.name, job.status.state, job.status.reason));
+        }
+        job_exit_code(job)
+    }
+}
+
+/// Cancels a job whose command is about to exit.
+pub async fn cancel(cx: &Context, job: &str) -> Result<(), Failure> {
+    cx.printer.say(format!("cancelling job {job}"));
+    let why = match timeout(CANCEL_TIMEOUT, cx.client.post(format!("{}/cancel", path(job))).done()).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => Failure::from(error).message,
+        Err(_) => "the queue does not answer".to_owned(),
+    };
+    Err(Failure::new(format!("cannot cancel job {job}: {why}; try hoist job cancel {job}")))
+}
+
+/// Returns whether the same request would fail again.
+fn is_permanent(failure: &Failure) -> bool {
+    matches!(failure.status, Some(400..=404 | 501))
+}
+
+/// Returns whether the terminal or the reader of the output is gone.
+fn is_output_closed() -> bool {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    let output = std::io::stdout();
+    poll(&mut [PollFd::new(&output, PollFlags::empty())], Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+}
