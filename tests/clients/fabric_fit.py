@@ -22,4 +22,5 @@ for _ in range(40):
     optimizer.step()
 
 ranks = fabric.all_gather(torch.tensor(fabric.global_rank)).tolist()
-fabric.print(f"ranks {ranks} of {fabric.world_size}, slope {line.weight.item():.2f}")
+if fabric.is_global_zero:
+    print(f"ranks {ranks} of {fabric.world_size}, slope {line.weight.item():.2f}")
