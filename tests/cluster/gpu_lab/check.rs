@@ -107,7 +107,6 @@ fn mpi_avoids_bridges_of_any_name_and_those_of_a_later_service() {
     let lab = GpuLab::new("");
     let bridge = "ip link add guests up type bridge; ip addr add 192.168.122.1/24 dev guests";
     lab.site.shell(&format!("for node in m1 w1; do hoist lab exec $node -- sh -ec '{bridge}'; done")).ok();
-    lab.site.shell("hoist lab exec w1 -- sh -ec 'ip link set eth0 down; ip link set eth0 name lan0 up'").ok();
     lab.write("sum.c", include_str!("../../clients/sum.c"));
     lab.write(
         "job.sh",
@@ -115,7 +114,7 @@ fn mpi_avoids_bridges_of_any_name_and_those_of_a_later_service() {
          touch started; until [ -e go ]; do sleep 0.1; done
          srun ./open; mpirun.openmpi ./open; SKIP_FINALIZE=1 mpirun.mpich ./mpich
          env $(cat choice) srun ./open
-         srun printenv NCCL_SOCKET_IFNAME | sort; NCCL_SOCKET_IFNAME=own srun printenv NCCL_SOCKET_IFNAME",
+         NCCL_SOCKET_IFNAME=own srun printenv NCCL_SOCKET_IFNAME",
     );
     lab.write("choice", "OMPI_MCA_btl_tcp_if_include=10.213.0.0/24");
 
@@ -123,7 +122,12 @@ fn mpi_avoids_bridges_of_any_name_and_those_of_a_later_service() {
     lab.wait_for("ls started", "started\n");
     start_routed_service(&lab);
     let output = lab.ann("touch go; hoist job wait 1 >&2 || true; cat job.out").ok();
-    assert_eq!(output, "2 tasks, 1 here, sum 1\n".repeat(4) + "=eth0\n=lan0\nown\nown\n");
+    assert_eq!(output, "2 tasks, 1 here, sum 1\n".repeat(4) + "own\nown\n");
+
+    // MPICH is left out: UCX looks for interfaces in `/sys`, which a lab's machines share with their host.
+    lab.site.shell("hoist lab exec w1 -- sh -ec 'ip link set eth0 down; ip link set eth0 name lan0 up'").ok();
+    let output = lab.sbatch("-N2 -n2 -t2", "mpirun.openmpi ./open; srun printenv NCCL_SOCKET_IFNAME | sort").ok();
+    assert_eq!(output, "2 tasks, 1 here, sum 1\n=eth0\n=lan0\n");
 
     let plain = "hoist job run --tasks 2 --gpus 2 --network host -e GLOO_SOCKET_IFNAME=own busybox \
         sh -c 'echo $NCCL_SOCKET_IFNAME $GLOO_SOCKET_IFNAME' | cut -d' ' -f2-";
