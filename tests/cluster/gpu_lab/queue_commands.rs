@@ -28,6 +28,7 @@ fn jobs_are_listed_changed_signalled_and_suspended_without_root() {
     check_lists(&lab);
     check_changes(&lab);
     check_signals_and_suspension(&lab);
+    check_default_as_a_filter(&lab);
 }
 
 fn as_admin(lab: &GpuLab, line: &str) -> String {
@@ -53,6 +54,18 @@ fn check_lists(lab: &GpuLab) {
     assert_eq!(info["sinfo"][0]["partition"]["maximums"]["time"]["number"], 60);
 }
 
+fn check_default_as_a_filter(lab: &GpuLab) {
+    let filters = "squeue -h -p default -o %P; sacct -nPX -s PD -r default -o partition
+        scancel -p default; squeue -h -o 'left %P'; scancel --me";
+
+    lab.ann("sbatch -H --wrap true; sbatch -H -p short --wrap true").ok();
+    assert_eq!(lab.ann(filters).ok(), "shell\nshell\nleft short\n");
+
+    lab.site.shell("sed -i 's/name: short/name: default/' rules.yaml; hoist -c lab-m1 queue rules rules.yaml").ok();
+    lab.ann("sbatch -H --wrap true; sbatch -H -p default --wrap true").ok();
+    assert_eq!(lab.ann(filters).ok(), "default\ndefault\nleft shell\n");
+}
+
 fn check_changes(lab: &GpuLab) {
     lab.ann("sbatch -p short --array=1-3%1 --wrap 'sleep 600'").ok();
     lab.wait_for("squeue -h -o %i", "2_[2-3%1]\n2_1\n");
@@ -60,6 +73,8 @@ fn check_changes(lab: &GpuLab) {
     lab.wait_for("squeue -h -o %i", "2_[3%2]\n2_1\n2_2\n");
 
     lab.ann("scontrol update JobId=2_3 TimeLimit=+60").fails(1);
+    as_admin(lab, "scontrol update JobId=2_1 TimeLimit=UNLIMITED; hoist job update --time 0 2_2");
+    assert_eq!(lab.ann("squeue -h -t R -o %l").ok(), "1:00:00\n1:00:00\n");
     as_admin(lab, "scontrol update JobId=2_1 TimeLimit=+60; hoist job update --time +1h 2_1");
     lab.ann("scancel 2_3 2_2; scontrol requeuehold 2_1").ok();
     lab.wait_for("squeue -h -o '%T %r %l'", "PENDING JobHeldUser 3:00:00\n");

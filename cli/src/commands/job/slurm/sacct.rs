@@ -82,7 +82,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         let begun = until.is_none_or(|until| job.meta.created <= until);
         ended && begun && states.as_ref().is_none_or(|states| states.iter().any(|state| is_in_state(job, state)))
     });
-    retain(&mut jobs, &options)?;
+    retain(cx, &mut jobs, &options).await?;
     let now = Timestamp::now();
     if options.has("json") {
         let jobs: Vec<_> =

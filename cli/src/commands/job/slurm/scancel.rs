@@ -50,7 +50,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         exit = Exit::FAILED;
     }
     jobs.retain(|job| !job.status.state.is_final() && (ids.is_empty() || ids.iter().any(|id| matches_job_id(job, id))));
-    retain(&mut jobs, &options)?;
+    retain(cx, &mut jobs, &options).await?;
     if let Some(name) = options.value("jobname") {
         jobs.retain(|job| job.spec.name == name);
     }

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState},
+    spec::{Job, JobState, QueueSpec},
 };
 
 use super::{
@@ -139,7 +139,7 @@ async fn list(cx: &Context, options: &ParsedOptions) -> CommandResult {
         Some(states) => states.iter().any(|state| is_in_state(job, state)),
         None => !job.status.state.is_final(),
     });
-    retain(&mut jobs, options)?;
+    retain(cx, &mut jobs, options).await?;
     let now = Timestamp::now();
     if options.has("json") {
         let jobs =
@@ -189,14 +189,15 @@ pub fn check(columns: &[SlurmColumn], entry: SlurmJobRow<'_>, long: bool) -> Res
 }
 
 /// Keeps only the jobs that the options select.
-pub fn retain(jobs: &mut Vec<Job>, options: &ParsedOptions) -> Result<(), Failure> {
+pub async fn retain(cx: &Context, jobs: &mut Vec<Job>, options: &ParsedOptions) -> Result<(), Failure> {
     if let Some(ids) = options.list("jobs") {
         jobs.retain(|job| ids.iter().any(|id| matches_job_id(job, id)));
     }
     let any =
         |list: &Option<Vec<String>>, value: &str| list.as_ref().is_none_or(|list| list.iter().any(|one| one == value));
     let users = options.list("user").or(options.list("users")).or(options.list("uid"));
-    let (names, partitions) = (options.list("name"), options.list("partition"));
+    let names = options.list("name");
+    let partitions = selected_partitions(cx, options).await?;
     let accounts = options.list("account").or(options.list("accounts"));
     let nodes = match options.value("nodelist") {
         Some(list) => Some(hosts(list).ok_or_else(|| Failure::usage(format!("invalid --nodelist {list:?}")))?),
@@ -210,6 +211,18 @@ pub fn retain(jobs: &mut Vec<Job>, options: &ParsedOptions) -> Result<(), Failur
         user && partition && account && on && any(&names, &job.spec.name)
     });
     Ok(())
+}
+
+/// Returns the partitions that the options select. `default` stands for the first one, unless another has that name.
+async fn selected_partitions(cx: &Context, options: &ParsedOptions) -> Result<Option<Vec<String>>, Failure> {
+    let Some(mut names) = options.list("partition") else { return Ok(None) };
+
+    if names.iter().any(|name| name == "default") {
+        let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
+        let meant = rules.partition(Some("default")).or(rules.partition(None));
+        names.extend(meant.map(|partition| partition.name.clone()));
+    }
+    Ok(Some(names))
 }
 
 /// Returns whether an ID refers to a job: `12` is a whole array, `12_3` one of its jobs, `12_[1-3]` several, and
