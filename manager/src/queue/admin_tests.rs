@@ -98,7 +98,6 @@ async fn extension_by_an_admin_lasts_but_its_owner_cannot_add_to_it() {
     lab.control.requeue_and_hold_jobs(caller("ann"), "1").await.unwrap();
     lab.run().await;
     update("ann", JobChange { retries: Some(1), ..shift(-1) }).await.unwrap();
-    update("ann", JobChange { time_limit: Some(Duration::ZERO), ..JobChange::default() }).await.unwrap();
     for refused in [shift(1), shift(-9), JobChange { partition: Some("other".into()), ..JobChange::default() }] {
         update("ann", refused).await.unwrap_err();
     }
@@ -106,6 +105,23 @@ async fn extension_by_an_admin_lasts_but_its_owner_cannot_add_to_it() {
     lab.control.hold_jobs(caller("ann"), "1", false).await.unwrap();
     lab.run().await;
     assert_eq!((lab.get("1").status.state, lab.get("1").spec.time_limit), (JobState::Running, Some(HOUR * 9)));
+}
+
+#[tokio::test]
+async fn zero_time_limit_is_the_partitions_maximum_for_users_and_admins() {
+    let lab = busy_queue().await;
+    lab.submit("ann", job("next", 1)).await;
+    let update = |user, change| lab.control.update_jobs(caller(user), "2", change);
+
+    for (user, hours, partition) in
+        [("ann", -1, None), ("root", -1, None), ("root", 8, None), ("ann", 8, Some("other"))]
+    {
+        update("root", shift(hours)).await.unwrap();
+
+        let partition = partition.map(str::to_owned);
+        update(user, JobChange { time_limit: Some(Duration::ZERO), partition, ..JobChange::default() }).await.unwrap();
+        assert_eq!(lab.get("2").spec.time_limit, Some(HOUR * 2), "{user} after {hours} hours");
+    }
 }
 
 #[tokio::test]

@@ -128,9 +128,7 @@ fn changed_spec(tx: &Tx<'_>, caller: &QueueCaller, job: &Job, change: &JobChange
     let by_admin = (change.time_limit.is_some() || change.time_shift.is_some()) && is_admin(tx, caller);
 
     let wanted = match spec.time_limit {
-        // A request for as much as possible must not shorten the job.
-        Some(Duration::ZERO) if !by_admin && is_longer(job.spec.time_limit, most) => job.spec.time_limit,
-        Some(Duration::ZERO) => None,
+        Some(Duration::ZERO) => most,
         limit => limit,
     };
     let is_granted = by_admin || stays && !is_longer(wanted, job.spec.time_limit);
