@@ -64,11 +64,19 @@ struct PassState {
     /// The users that matter, with the time between their lookups.
     intervals: BTreeMap<UserAtNode, Duration>,
     refused: HashSet<JobLabel>,
+    /// The users of jobs that still wait for an answer. New answers about them stay new for the next pass.
+    incomplete: BTreeSet<UserAtNode>,
 }
 
 impl PassState {
     fn new(groups: BTreeSet<String>) -> Self {
-        Self { began: Instant::now(), groups, intervals: BTreeMap::new(), refused: HashSet::new() }
+        Self {
+            began: Instant::now(),
+            groups,
+            intervals: BTreeMap::new(),
+            refused: HashSet::new(),
+            incomplete: BTreeSet::new(),
+        }
     }
 }
 
@@ -176,6 +184,8 @@ impl OwnerGate {
             }
             are_fresh &= is_fresh;
         }
+
+        self.keep_answers_until_complete(&users);
         are_fresh && self.check(tables, job, &users).is_ok()
     }
 
@@ -200,7 +210,7 @@ impl OwnerGate {
     pub(crate) fn end_pass(&mut self, store: &Store) {
         let intervals = std::mem::take(&mut self.pass.intervals);
         self.users.retain(|whom, user| user.is_being_looked_up || intervals.contains_key(whom));
-        self.users.values_mut().for_each(|user| user.is_unseen = false);
+        self.users.iter_mut().for_each(|(whom, user)| user.is_unseen &= self.pass.incomplete.contains(whom));
 
         for (whom, interval) in intervals {
             self.users.entry(whom).or_default().interval = interval;
@@ -241,9 +251,17 @@ impl OwnerGate {
         }
     }
 
+    /// A job for another user needs two answers. Otherwise each could go stale while the other is being renewed.
+    fn keep_answers_until_complete(&mut self, users: &[UserAtNode]) {
+        if users.iter().filter_map(|whom| self.users.get(whom)).any(|user| user.demand != Demand::None) {
+            self.pass.incomplete.extend(users.iter().cloned());
+        }
+    }
+
     fn why_refused(&mut self, tables: &Tables, job: &Job) -> Option<String> {
         let users = self.users_of(tables, &job.user, job.uid, &job.spec);
         let why = self.check(tables, job, &users).err().map(|why| why.to_string());
+        self.keep_answers_until_complete(&users);
         self.watch(users, if why.is_some() { RETRY_INTERVAL } else { REFRESH_INTERVAL });
 
         if let Some(why) = why.as_ref().filter(|why| !job.status.reason.contains(why.as_str())) {
