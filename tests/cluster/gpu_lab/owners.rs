@@ -30,6 +30,10 @@ fn others_see_only_an_outline(lab: &GpuLab) {
     assert_eq!(bob("squeue -h -o '%i %u %j %T'").ok(), "1 ann train RUNNING\n");
     assert!(bob("hoist gpu ls").ok().contains("job 1 of ann"));
 
+    lab.root("scontrol suspend 1").ok();
+    assert_eq!(bob("squeue -h -o %T").ok(), "SUSPENDED\n");
+    lab.root("scontrol resume 1").ok();
+
     let all = bob("squeue --json; hoist job ls --format json; hoist gpu ls --format json").ok();
     assert!(!all.contains("hidden") && !all.contains("/home/ann"), "{all}");
     for line in ["hoist job logs 1", "hoist job show 1", "hoist job cancel 1"] {

@@ -89,6 +89,8 @@ fn public_status(status: JobStatus) -> JobStatus {
         node_names: status.node_names,
         leaving: status.leaving,
         standing: status.standing,
+        suspension: status.suspension,
+        charge: status.charge,
         ..JobStatus::default()
     }
 }
