@@ -1,5 +1,7 @@
 //! `sinfo`
 
+use std::collections::BTreeSet;
+
 use hoist_proto::spec::{PartitionSpec, QueueNode, QueueSpec};
 
 use super::{
@@ -146,6 +148,10 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     let has = |fields: &[&str]| columns.iter().any(|column| fields.contains(&column.field.to_lowercase().as_str()));
     let by_node = options.has("Node") || has(&["nodehost", "cpusstate", "freemem", "gresused", "reason"]);
     let by_state = !options.has("summarize") && has(&["statecompact", "statelong"]);
+    // A node has one reason, however many partitions it is in.
+    let lists_once = options.has("list-reasons") && !has(&["partition", "partitionname"]);
+    let mut listed = BTreeSet::new();
+
     let mut text = String::new();
     if !options.has("noheader") {
         text.push_str(&format!("{}\n", table::line(&columns, |column| column.heading.to_uppercase()).trim_end()));
@@ -156,7 +162,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
         }
         let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(&partition.name)).collect();
         let mut groups: Vec<PartitionRow<'_>> = Vec::new();
-        for node in members {
+        for node in members.into_iter().filter(|node| !lists_once || listed.insert(node.name.clone())) {
             let same = |group: &&mut PartitionRow<'_>| {
                 let first = group.nodes[0];
                 !by_node
