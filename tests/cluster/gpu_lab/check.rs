@@ -76,16 +76,19 @@ fn gpu_check_passes_a_sound_cluster_and_names_each_fault() {
     assert_report(&lab.root("hoist gpu check"), 0, &sound);
 
     describe_gpus(&lab, ["error", "corrupt", "crash", "hang"]);
-    lab.root("echo 'partitions: [{name: all, environment: {NCCL_SOCKET_IFNAME: hst}}]' >r; hoist queue rules r").ok();
+    let set_rules = |rules: &str| lab.root(&format!("echo '{rules}' >r; hoist queue rules r")).ok();
+    set_rules("{users: {root: {devices: 1}}, partitions: [{name: all, environment: {NCCL_SOCKET_IFNAME: hst}}]}");
     let faulty = [
         "gpu=0 failed cuInit returned CUDA_ERROR_SYSTEM_DRIVER_MISMATCH (803)",
         "gpu=1 failed the memory that was copied to the GPU came back changed at byte 7",
         "gpu=2 failed the driver crashed in cuCtxCreate_v2",
+        "m1 devices nvidia.com/gpu=0,nvidia.com/gpu=1 passed",
         "gpu=3 failed the driver hangs in cuInit",
         "m1 network partition all failed cannot reach w1: NCCL uses its hst-",
     ];
     assert_report(&lab.root("hoist gpu check --timeout 15s"), 1, &faulty);
 
+    set_rules("partitions: [{name: all, preemptible: false}]");
     lab.root(&format!("echo >libcuda.c; {BUILD_DRIVER}; scontrol update NodeName=w1 State=DRAIN Reason=fan")).ok();
     let unchecked =
         ["gpu=0 not checked the driver's library has no function cuInit", "not checked the node is drained"];

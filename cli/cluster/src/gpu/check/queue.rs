@@ -108,7 +108,9 @@ impl JobRunner {
         let mut request = JobRequest { spec: self.spec(job), ..JobRequest::default() };
         let mut refusal = Failure::new("the node is in no partition");
 
-        for partition in &job.partitions {
+        // A preemptible job is outside all quotas, and stops no job that is within its own. Partitions can refuse it.
+        for (partition, preemptible) in choices(&job.partitions) {
+            request.spec.preemptible = preemptible;
             request.spec.partition = Some(partition.clone());
             match self.ask(self.client.post("/hoist/v1/jobs").json(&request)?.read::<SubmittedJob>()).await {
                 Ok(submitted) => return Ok(submitted.number),
@@ -245,6 +247,12 @@ impl JobRunner {
         self.ask(self.client.post(format!("{path}/wait")).bytes()).await?;
         self.ask(self.client.delete(path).done()).await
     }
+}
+
+/// Returns each partition with whether to submit a preemptible job there, in the order of preference.
+fn choices(partitions: &[String]) -> Vec<(&String, bool)> {
+    let all = |preemptible| partitions.iter().map(move |partition| (partition, preemptible));
+    all(true).chain(all(false)).collect()
 }
 
 fn device_node_mount(path: &str) -> Mount {
