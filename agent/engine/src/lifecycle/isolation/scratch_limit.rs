@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hoist_proto::spec::{JobBatch, JobIsolation};
+use hoist_proto::spec::{JobBatch, JobIsolation, NamespaceMode};
 use hoist_proto::unit::format_bytes_binary;
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_toolbox::{blocking, supervise};
@@ -120,12 +120,17 @@ impl EngineInner {
         let Ok(snapshot) = self.options.images.snapshot(handle.id.as_str()).await else { return 0 };
 
         let cgroup = self.cgroup_path(&record);
+        let has_own_pids = !matches!(record.spec.namespaces.pid, NamespaceMode::Host | NamespaceMode::Container(_));
+        let first_pid = {
+            let cell = handle.cell();
+            cell.state.pid.filter(|_| !cell.care.is_cancelled() && has_own_pids)
+        };
         let measure = move || {
             let dirs = scratch::dirs(&record.spec);
             let listed = dirs.iter().map(|dir| snapshot.disk_usage(dir)).sum::<io::Result<u64>>()?;
 
             let mounts: Vec<&str> = record.mounts.iter().map(|planned| planned.mount.target.as_str()).collect();
-            Ok::<_, io::Error>(listed + deleted_bytes(&cgroup, dirs, &mounts))
+            Ok::<_, io::Error>(listed + deleted_bytes(processes(&cgroup, first_pid), dirs, &mounts))
         };
 
         blocking(measure).await.unwrap_or_else(|error| {
@@ -139,17 +144,29 @@ impl EngineInner {
 fn note_excess(handle: &ContainerHandle, used: u64, limit: u64) {
     tracing::info!(container = %handle.id, used, limit, "a job has exceeded its scratch space");
 
+    let remedy = if handle.record().spec.labels.contains_key(hoist_proto::label::SESSION) {
+        "keep large files elsewhere, or create a session with a larger --scratch"
+    } else {
+        "request more with --scratch"
+    };
     let message = format!(
-        "exceeded its scratch space: {} of temporary files, and the limit is {}; request more with --scratch",
+        "exceeded its scratch space: {} of temporary files, and the limit is {}; {remedy}",
         format_bytes_binary(used),
         format_bytes_binary(limit)
     );
     handle.change(|cell| cell.state.error = message);
 }
 
+fn processes(cgroup: &str, first_pid: Option<i32>) -> Vec<i32> {
+    match CgroupPath::new(cgroup).and_then(|path| Cgroup::open(&path)) {
+        // Without root, a container may have no cgroup.
+        Ok(cgroup) if cgroup.is_absent() => first_pid.map(hoist_runtime::pids_in_same_namespace).unwrap_or_default(),
+        opened => opened.and_then(|cgroup| cgroup.procs()).unwrap_or_default(),
+    }
+}
+
 /// Returns the size of the files in `dirs`, outside of `mounts`, that are open but have no name, as those of `tmpfile`.
-fn deleted_bytes(cgroup: &str, dirs: &[&str], mounts: &[&str]) -> u64 {
-    let pids = CgroupPath::new(cgroup).and_then(|path| Cgroup::open(&path)?.procs()).unwrap_or_default();
+fn deleted_bytes(pids: Vec<i32>, dirs: &[&str], mounts: &[&str]) -> u64 {
     let descriptors = pids.into_iter().flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd"))).flatten().flatten();
 
     let mut sizes = HashMap::new();
