@@ -1,6 +1,7 @@
 //! What a program takes for private is private to its job: temporary files, process ids, CPUs and forwarded ports.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
 
 use super::{Background, GpuLab};
 use crate::support::wait_until;
@@ -68,13 +69,24 @@ fn scratch_space_has_a_limit_and_hides_nothing_that_the_job_was_given() {
     lab.sbatch("-p small --tmp=8M", &format!("{fill} >/tmp/big; truncate -s 1G /tmp/sparse")).ok();
     assert!(lab.ann("sbatch -p small --tmp=1G --wrap true").stderr.contains("partition small allows"));
 
-    // The lab's own directory is in the node's `/var/tmp`.
-    let dir = lab.site.path().join("work/project").display().to_string();
-    lab.site.shell("install -d -o ann project").ok();
+    // Not in the lab's own directory, which stays visible because `DOCKER_HOST` leads into it.
+    let project = tempfile::tempdir_in("/var/tmp").unwrap();
+    let dir = project.path().display();
+    lab.site.shell(&format!("chown ann {dir}")).ok();
     let probe = format!("test -d {dir} && echo visible; touch $TMPDIR/file && echo $TMPDIR");
     assert_eq!(lab.sbatch("", &probe).ok(), "/tmp\n");
     assert_eq!(lab.sbatch("-p shared", &probe).ok(), "visible\n/.hoist/tmp\n");
     assert_eq!(lab.ann(&format!("cd {dir}; sbatch -W -o out --wrap '{probe}' >&2; cat out")).ok(), "visible\n/tmp\n");
+
+    // A script can empty its directory, and the node deletes nothing in a mount or through a link.
+    let given = tempfile::tempdir_in("/tmp").unwrap();
+    let data = given.path().display();
+    let link = tempfile::Builder::new().make_in("/var/tmp", |path| symlink(given.path(), path)).unwrap();
+    lab.site.shell(&format!("touch {data}/input; chown -R ann {data}")).ok();
+    let script = "ls -A $SLURM_TMPDIR; ln -s $DATA /tmp/left-by-job; ls $DATA/";
+    assert_eq!(lab.sbatch(&format!("--export=ALL,DATA={}", link.path().display()), script).ok(), "input\n");
+    assert!(wait_until(|| stored_files(&lab, "left-by-job") == 0));
+    assert!(given.path().join("input").exists());
 
     // Results outside of the scratch space can still be copied.
     let job =
