@@ -3,6 +3,9 @@
 //! A GPU is of no use without some CPUs and memory. What a node has beyond the needs of all its GPUs is its surplus, and
 //! what a job takes beyond the needs of its own GPUs is its excess. Once the surplus is gone, further excess strands
 //! GPUs. This does not depend on whether these are idle at the moment, so a job's cost is known when it starts.
+//!
+//! Many rules divide a node evenly among its GPUs, which leaves no surplus. Small jobs must still run there, also for
+//! accounts that have no GPUs or hours left, so quotas overlook a slight excess.
 
 use crate::{JobShape, NodeCapacity, NodeInventory, NodePlacement, ResourceAmount};
 
@@ -27,6 +30,8 @@ pub struct JobCost {
     pub devices: f64,
     /// Further GPUs, whose CPUs or memory it takes, with the index of their node.
     pub stranded: Vec<(usize, f64)>,
+    /// The number of nodes on which quotas can overlook the stranded GPU. They do so for one job of each holder.
+    pub tolerated: u32,
     pub amount: ResourceAmount,
 }
 
@@ -42,18 +47,27 @@ impl JobCost {
             cost.amount = cost.amount.plus(&placement.takes.amount);
             cost.stranded.extend((placement.stranded > 0.0).then_some((placement.node, placement.stranded)));
         }
+
+        for (node, stranded) in &cost.stranded {
+            cost.tolerated += u32::from(is_slight(cost.devices, *stranded) && lab.tolerates(*node, *stranded));
+        }
         cost
     }
 
     /// Returns what a job costs at least, wherever it runs.
     pub fn requested(lab: &NodeInventory, shape: &JobShape) -> Self {
-        Self { devices: shape.devices(lab), stranded: Vec::new(), amount: shape.each.times(shape.tasks) }
+        Self { devices: shape.devices(lab), amount: shape.each.times(shape.tasks), ..Self::default() }
     }
+}
 
-    /// Returns the number of held and stranded devices.
-    pub fn all_devices(&self) -> f64 {
-        self.stranded.iter().fold(self.devices, |sum, (_, stranded)| sum + stranded)
-    }
+/// Returns whether a job that holds this many devices strands little on a node.
+fn is_slight(held: f64, stranded: f64) -> bool {
+    stranded <= if held < 1.0 { 1.0 } else { 0.5 }
+}
+
+/// Returns for how many devices a job pays hours, given those that it holds, and those that it strands on each node.
+pub fn hourly_devices(held: f64, stranded: impl Iterator<Item = f64>) -> f64 {
+    held + stranded.filter(|gpus| !is_slight(held, *gpus)).sum::<f64>()
 }
 
 /// Rounds the stranded GPUs of one node up: a GPU that lacks a part of its CPUs is lost as a whole.
@@ -80,6 +94,15 @@ impl NodeInventory {
         let scaled = |amount: u64| (amount as f64 * gpus).ceil() as u64;
 
         part.amount.minus(&ResourceAmount { nano_cpus: scaled(needs.nano_cpus), memory: scaled(needs.memory) })
+    }
+
+    /// Returns whether a node has too little surplus for a small job, and keeps half of its GPUs if these are stranded.
+    fn tolerates(&self, node: usize, stranded: f64) -> bool {
+        let all = self.for_jobs(node);
+
+        whole_gpus(stranded) > 0.0
+            && stranded <= self.gpus_in(node, all) / 2.0
+            && !self.node(node).gpus.needs.fits(&self.excess_in(node, all))
     }
 
     /// Returns how many GPUs a job strands if it now takes this part of a node.

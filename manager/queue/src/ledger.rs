@@ -9,7 +9,7 @@ use hoist_proto::unit::format_bytes_binary;
 
 use crate::{
     Account, JobCost, Millis, Partition, Quota, Quotas, ResourceAmount,
-    cost::{ROUNDING_TOLERANCE, whole_gpus},
+    cost::{ROUNDING_TOLERANCE, hourly_devices, whole_gpus},
 };
 
 const MILLIS_PER_HOUR: f64 = 3_600_000.0;
@@ -144,6 +144,8 @@ struct QuotaConsumption {
     devices: f64,
     /// By the index of the node.
     stranded: BTreeMap<usize, f64>,
+    /// The number of jobs with each value of [`JobCost::tolerated`]. The largest is deducted from `devices`.
+    tolerated: BTreeMap<u32, u32>,
     amount: ResourceAmount,
     jobs: u32,
     /// The device hours that the jobs which start in this pass may use.
@@ -173,12 +175,16 @@ impl QuotaConsumption {
         cost: &JobCost,
         limit: Option<Millis>,
     ) -> Option<ExceededQuota<'a>> {
+        let tolerated = self.tolerated.iter().rev().find(|(_, jobs)| **jobs > 0).map_or(0, |(gpus, _)| *gpus);
+        let devices = self.devices - f64::from(tolerated);
+        let more_devices = self.change_of_devices(cost, 1.0) - f64::from(cost.tolerated.saturating_sub(tolerated));
+
         let cpus = |amount: ResourceAmount| amount.nano_cpus as f64 / NANOS_PER_CPU;
         let memory = quota.memory.map(|bytes| bytes as f64);
         let hours = device_hours(cost, limit.unwrap_or(MIN_BUDGETED_TIME));
         let resources = [
             (QuotaResource::Jobs, quota.jobs.map(f64::from), f64::from(self.jobs), 1.0),
-            (QuotaResource::Devices, quota.devices.map(f64::from), self.devices, self.change_of_devices(cost, 1.0)),
+            (QuotaResource::Devices, quota.devices.map(f64::from), devices, more_devices),
             (QuotaResource::Cpus, quota.cpus.map(f64::from), cpus(self.amount), cpus(cost.amount)),
             (QuotaResource::Memory, memory, self.amount.memory as f64, cost.amount.memory as f64),
             (QuotaResource::Hours, quota.device_hours, quota.spent_hours + self.hours, hours),
@@ -192,7 +198,7 @@ impl QuotaConsumption {
 }
 
 fn device_hours(cost: &JobCost, time: Millis) -> f64 {
-    cost.all_devices() * time as f64 / MILLIS_PER_HOUR
+    hourly_devices(cost.devices, cost.stranded.iter().map(|(_, gpus)| *gpus)) * time as f64 / MILLIS_PER_HOUR
 }
 
 /// What each holder of a quota has in use.
@@ -228,6 +234,7 @@ impl<'a> QuotaLedger<'a> {
             held.change_devices(cost, 1.0);
             held.amount = held.amount.plus(&cost.amount);
             held.jobs += 1;
+            *held.tolerated.entry(cost.tolerated).or_default() += 1;
             held.hours += device_hours(cost, time);
         }
     }
@@ -238,6 +245,7 @@ impl<'a> QuotaLedger<'a> {
             held.change_devices(cost, -1.0);
             held.amount = held.amount.minus(&cost.amount);
             held.jobs = held.jobs.saturating_sub(1);
+            held.tolerated.entry(cost.tolerated).and_modify(|jobs| *jobs = jobs.saturating_sub(1));
         }
     }
 }

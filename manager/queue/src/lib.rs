@@ -35,7 +35,7 @@ mod usage;
 
 pub use admission::NewJob;
 pub use amount::{NodeCapacity, ResourceAmount};
-pub use cost::{JobCost, NodeGpus};
+pub use cost::{JobCost, NodeGpus, hourly_devices};
 pub use hoist_proto::spec::JobStanding;
 pub use job::{ArrayLimit, JobShape, NodePlacement, RunningJob, TaskSpread, WaitingJob};
 pub use lab::{Node, NodeInventory};

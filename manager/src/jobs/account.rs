@@ -27,7 +27,7 @@ pub(crate) fn usage_of(job: &Job, now: Timestamp) -> JobResourceUsage {
     let charge = charge_of(job);
 
     JobResourceUsage {
-        device_millis: (span as f64 * charge.all_devices()).round() as u64,
+        device_millis: (span as f64 * hourly_devices(job)).round() as u64,
         cpu_millis: (span as f64 * charge.nano_cpus as f64 / 1e9) as u64,
     }
 }
@@ -35,6 +35,12 @@ pub(crate) fn usage_of(job: &Job, now: Timestamp) -> JobResourceUsage {
 /// Returns what the latest attempt of a job keeps from others, as [`hoist_queue::JobCost`] found at its start.
 pub(super) fn charge_of(job: &Job) -> JobCharge {
     job.status.charge.as_deref().cloned().unwrap_or_else(|| requested_charge(&job.spec))
+}
+
+/// Returns for how many devices the latest attempt of a job pays hours.
+pub(super) fn hourly_devices(job: &Job) -> f64 {
+    let charge = charge_of(job);
+    hoist_queue::hourly_devices(charge.devices, charge.stranded.values().copied())
 }
 
 /// Returns the charge of a job that takes exactly what it has requested.
@@ -54,7 +60,7 @@ pub(super) fn budgeted_millis(job: &Job, since: Timestamp, now: Timestamp) -> u6
     let Some(started) = job.status.started.filter(|_| job.status.standing.is_regular()) else { return 0 };
     let span = millis(job.status.ended.unwrap_or(now)).saturating_sub(millis(started.max(since)));
 
-    (span as f64 * charge_of(job).all_devices()).round() as u64
+    (span as f64 * hourly_devices(job)).round() as u64
 }
 
 /// Returns the period of the budgets that contains a time.

@@ -17,7 +17,7 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use super::{
     JobRequestError,
-    account::{budgeted_millis, charge_of, period_around},
+    account::{budgeted_millis, hourly_devices, period_around},
     give_way, quotas,
 };
 
@@ -48,7 +48,7 @@ fn accounts_of<'a>(user: &'a str, project: Option<&'a str>) -> impl Iterator<Ite
 }
 
 fn uses_budget(job: &Job) -> bool {
-    job.status.state == JobState::Running && job.status.standing.is_regular() && charge_of(job).all_devices() > 0.0
+    job.status.state == JobState::Running && job.status.standing.is_regular() && hourly_devices(job) > 0.0
 }
 
 fn has_budgets(rules: &QueueSpec) -> bool {
@@ -70,7 +70,7 @@ impl Spending {
         }
 
         for job in tables.open_jobs().filter(|job| uses_budget(job)) {
-            let devices = charge_of(job).all_devices();
+            let devices = hourly_devices(job);
             let time_left = job.spec.time_limit.unwrap_or_default().saturating_sub(job.run_time(now));
             for account in accounts_of(&job.user, job.spec.project.as_deref()) {
                 let spent = accounts.entry(account).or_default();

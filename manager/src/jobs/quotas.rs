@@ -14,7 +14,7 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use super::{
     JobRequestError,
-    account::{charge_of, requested_charge},
+    account::{hourly_devices, requested_charge},
     owners,
 };
 use crate::protocol_version;
@@ -42,8 +42,7 @@ pub(super) fn device_hours(tables: &Tables, kind: AccountKind, name: &str) -> Op
 pub(super) fn has_budget(tables: &Tables, job: &Job) -> bool {
     let of_project = || device_hours(tables, AccountKind::Project, job.spec.project.as_deref()?);
 
-    charge_of(job).all_devices() > 0.0
-        && device_hours(tables, AccountKind::User, &job.user).or_else(of_project).is_some()
+    hourly_devices(job) > 0.0 && device_hours(tables, AccountKind::User, &job.user).or_else(of_project).is_some()
 }
 
 pub(super) fn partition(spec: &PartitionSpec) -> Partition {

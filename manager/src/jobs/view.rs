@@ -185,6 +185,28 @@ impl QueuePassView {
         Some(UnsatisfiableRequest { reason, nearest: None })
     }
 
+    /// Returns why the rules would never let a job like this start.
+    pub(super) fn why_never_allowed(
+        &mut self,
+        tables: &Tables,
+        spec: &JobSpec,
+        user: &str,
+    ) -> Option<UnsatisfiableRequest> {
+        let shape = self.shape(spec, None).ok()?;
+        self.refusal(tables, spec, shape, user)
+    }
+
+    fn refusal(&mut self, tables: &Tables, spec: &JobSpec, shape: usize, user: &str) -> Option<UnsatisfiableRequest> {
+        let account = Account { user: user.to_owned(), project: spec.project.clone() };
+        self.add_account(tables, &account);
+
+        let shape = &self.shapes[shape];
+        let preemptible = quotas::is_preemptible(&self.specs[shape.partition], spec);
+        let job = NewJob { account: &account, shape, limit: spec.time_limit.map(duration_millis), preemptible };
+        let reason = job.why_never_allowed(&self.lab, &self.partitions[shape.partition], &self.quotas)?;
+        Some(UnsatisfiableRequest { reason, nearest: None })
+    }
+
     fn never_with(
         &mut self,
         tables: &Tables,
@@ -196,14 +218,11 @@ impl QueuePassView {
             Ok(shape) => shape,
             Err(reason) => return Some(UnsatisfiableRequest { reason, nearest: None }),
         };
-        let account = Account { user: user.to_owned(), project: spec.project.clone() };
-        self.add_account(tables, &account);
-        let shape = &self.shapes[shape];
-        let preemptible = quotas::is_preemptible(&self.specs[shape.partition], spec);
-        let job = NewJob { account: &account, shape, limit: spec.time_limit.map(duration_millis), preemptible };
-        if let Some(reason) = job.why_never_allowed(&self.lab, &self.partitions[shape.partition], &self.quotas) {
-            return Some(UnsatisfiableRequest { reason, nearest: None });
+        if let Some(refusal) = self.refusal(tables, spec, shape, user) {
+            return Some(refusal);
         }
+
+        let shape = &self.shapes[shape];
         let members = &self.partitions[shape.partition].1;
         let reason = why_unsatisfiable(&self.lab, shape, members)?;
         if spec.each.requests.is_empty() {
@@ -317,7 +336,7 @@ impl QueuePassView {
             self.add_account(tables, &account);
             let array = job.array.filter(|array| array.at_once > 0);
             let array = array.map(|array| ArrayLimit { of: JobLabel { index: None, ..label }, at_once: array.at_once });
-            let limit = job.spec.time_limit.map(duration_millis);
+            let limit = job.spec.time_limit.filter(|_| !job.is_suspended()).map(duration_millis);
             let (shape, without_data) = of_spec
                 .entry(Arc::as_ptr(&job.spec))
                 .or_insert_with(|| {

@@ -5,7 +5,7 @@ mod random;
 
 use std::time::Duration;
 
-use hoist_proto::spec::{JobChange, JobLayout, JobSpec, JobState};
+use hoist_proto::spec::{JobChange, JobLayout, JobRequest, JobResources, JobSpec, JobState};
 use serde_json::{Value, json};
 
 use super::tests::{JobQueueFixture, caller, job};
@@ -84,14 +84,29 @@ async fn whole_node_is_charged_in_full_and_to_the_period_in_which_it_was_held() 
 }
 
 #[tokio::test]
+async fn small_job_needs_a_quota_of_cpus_but_no_gpus_or_hours() {
+    let users = json!({ "ann": { "devices": 0, "device_hours": 0 }, "bob": { "cpus": 0 } });
+    let lab = lab_with(1, json!({ "partitions": [{ "name": "main", "cpus_per_gpu": 16 }], "users": users })).await;
+    let spec = JobSpec { each: JobResources::default(), ..job("small", 0) };
+
+    lab.submit("ann", spec.clone()).await;
+    advance(&lab, 24 * HOUR).await;
+    assert_eq!((lab.get("1").status.state, spent(&lab)), (JobState::Running, (0.0, 0.0)));
+    assert_eq!(lab.get("1").spec.each.nano_cpus, 1_000_000_000);
+
+    let refusal = lab.control.submit(caller("bob"), JobRequest { spec, ..JobRequest::default() }).await.unwrap_err();
+    assert!(refusal.to_string().contains("quota of user bob: 0 CPUs"), "{refusal}");
+}
+
+#[tokio::test]
 async fn replica_preempts_one_job_of_its_project_to_fit_into_the_quota() {
     let rules =
         json!({ "partitions": [{ "name": "main", "preempt": true }], "projects": { "vision": { "devices": 2 } } });
     let lab = lab_with(1, rules).await;
     for name in ["first", "second"] {
         lab.submit("ann", JobSpec { project: Some("vision".into()), ..job(name, 1) }).await;
+        lab.run().await;
     }
-    lab.run().await;
 
     lab.world
         .up("services: {llm: {image: llm, gpus: [{count: 1}], x-hoist-queue: {priority: 8, project: vision}}}")

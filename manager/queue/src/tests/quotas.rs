@@ -73,6 +73,29 @@ fn small_cpu_jobs_strand_gpus_only_within_the_quota_and_never_reserved_ones() {
 }
 
 #[test]
+fn slight_excess_runs_where_the_gpus_need_all_cpus() {
+    let mut bench = QueueFixture::new(&[8, 8, 8]).with_quota(2).with_needs(false);
+    assert_eq!(bench.refusal(&JobShape { each: cpus(20), ..shape(2) }, 1), "");
+    assert_ne!(bench.refusal(&JobShape { each: cpus(24), ..shape(2) }, 1), "");
+
+    // A workflow's driver leaves the whole quota to the jobs that it submits.
+    let small = bench.shape(without_gpus(1));
+    bench.wait_for("driver", "ann", small, None);
+    bench.wait("training", "ann", 2, None);
+    bench.wait("beyond", "ann", 1, None);
+    assert_eq!(bench.starts(), ["driver", "training"]);
+
+    bench.quotas.users.insert("ann".into(), Quota { devices: Some(0), device_hours: Some(0.0), ..Quota::default() });
+    assert_eq!(bench.refusal(&JobShape { tasks: 3, spread: TaskSpread::OnePerNode, ..without_gpus(8) }, 1), "");
+    assert_ne!(bench.refusal(&without_gpus(9), 1), "");
+
+    for index in 0..20 {
+        bench.wait_for(&index.to_string(), "ann", small, None);
+    }
+    assert_eq!(bench.starts().len(), 8);
+}
+
+#[test]
 fn whole_node_job_waits_for_a_node_that_its_quota_covers() {
     let mut bench = QueueFixture::new(&[2, 8]).with_quota(2);
     bench.run("old", "bob", 0, 1, Some(2));
@@ -165,8 +188,10 @@ fn partition_of_higher_priority_preempts_within_its_quota() {
 #[test]
 fn loans_give_way_to_all_jobs_within_a_quota_but_not_to_other_loans() {
     let mut bench = QueueFixture::new(&[4]).with_quota(1);
-    for id in ["a1", "a2", "a3", "a4"] {
-        bench.run(id, "ann", 0, 1, None).preemptible = true;
+    for number in 1..=4_u64 {
+        let job = bench.run(&format!("a{number}"), "ann", 0, 1, None);
+        job.preemptible = true;
+        job.started += number;
     }
     bench.wait("own", "ann", 1, None);
     bench.wait("within", "bob", 1, None).preemptible = true;
