@@ -57,7 +57,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         places.sort_by_key(|place| {
             let job = &self.input.running[*place];
             let partition = self.input.partition_of(job.shape);
-            (self.running[*place].standing, partition.priority, job.priority, Reverse((job.started, *place)))
+            (self.running[*place].standing, partition.priority, job.priority, Reverse(job.started))
         });
         places
     }
