@@ -17,7 +17,8 @@ fn blocked_gpus_count_in_quotas_and_idle_ones_are_lent() {
     lab.ann("sbatch --preemptible -w w1 --mem=0 --gpus=1 --wrap 'sleep 600'").ok();
     lab.wait_for("hoist gpu ls --format '{{.State}}' | sort | xargs", "blocked blocked held held\n");
     lab.wait_for("hoist job ls | grep -c 'on loan'", "2\n");
-    assert_eq!(lab.ann("sinfo -h -p shell -o '%D %t'").ok(), "2 alloc\n");
+    // A node's state follows its CPUs, which `--mem=0` does not take.
+    assert_eq!(lab.ann("sinfo -hN -p shell -o '%N %t'").ok(), "m1 alloc\nw1 mix\n");
 
     // One loan gives way, although the partition does not preempt, and returns afterwards.
     assert_eq!(lab.user("bob", "w1", "srun -w m1 --gpus=2 echo mine").ok(), "mine\n");
