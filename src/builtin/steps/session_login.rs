@@ -9,6 +9,10 @@ use super::{login, scratch};
 pub const HELPER_DIR: &str = "/.hoist/bin";
 /// The `PATH` that the owner or the partition has given to a session on the node's files.
 const CHOSEN_PATH_VARIABLE: &str = "HOIST_SESSION_PATH";
+/// The scripts with which a `.sif` image sets its variables, including those of the image that it was built from.
+const SIF_SCRIPTS_DIR: &str = "/.singularity.d/env";
+/// These describe the shell that has read the scripts, or are Apptainer's prompt.
+const IGNORED_SIF_VARIABLES: [&str; 5] = ["_", "OLDPWD", "PS1", "PWD", "SHLVL"];
 
 type Variables = BTreeMap<OsString, OsString>;
 
@@ -48,6 +52,8 @@ fn variables(of_node: fn() -> Vec<(OsString, OsString)>) -> Variables {
     let mut variables = Variables::from_iter(scratch::variables());
     if has_node_files() {
         variables.extend(of_node());
+    } else if Path::new(SIF_SCRIPTS_DIR).is_dir() {
+        variables.extend(sif_variables(&variables));
     }
 
     let path = variables.entry("PATH".into()).or_insert_with(|| env::var_os("PATH").unwrap_or_default());
@@ -58,4 +64,22 @@ fn variables(of_node: fn() -> Vec<(OsString, OsString)>) -> Variables {
         path.push(format!(":{HELPER_DIR}"));
     }
     variables
+}
+
+/// In a job, the image's entrypoint reads the scripts. A login does not pass through that.
+fn sif_variables(given: &Variables) -> Variables {
+    let shell = if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" };
+    let read = format!(r#"for script in {SIF_SCRIPTS_DIR}/*.sh; do command . "$script"; done >/dev/null 2>&1"#);
+
+    let mut command = Command::new(shell);
+    // With this variable, Bash would read `~/.bashrc` too.
+    command.envs(given).env_remove("SSH_CLIENT");
+    command.args(["-c", &format!("{read}; exec /bin/cat /proc/self/environ")]);
+    let printed = command.output().map(|output| output.stdout).unwrap_or_default();
+    if printed.is_empty() {
+        eprintln!("hoist: cannot get the image's variables; check /bin/cat and the scripts in {SIF_SCRIPTS_DIR}");
+    }
+
+    let variables = printed.split(|byte| *byte == 0).filter_map(login::split_variable);
+    variables.filter(|(name, _)| IGNORED_SIF_VARIABLES.iter().all(|ignored| name != ignored)).collect()
 }
