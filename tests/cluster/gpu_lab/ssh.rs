@@ -21,7 +21,8 @@ const SAME_AS_SSHD: [&str; 14] = [
     "TERM=vt100 ssh -tt $H . ./variables </dev/null",
     "echo '. ./variables; echo $0; module' | ssh -T $H",
     "echo '(. ./variables; echo $0 $-; module) >seen; exit' | TERM=vt100 ssh -tt $H >/dev/null; cat seen",
-    "ssh $H 'id; pwd; umask; grep -E \"^Sig(Ign|Blk)\" /proc/self/status; ls /proc/self/fd'",
+    // OpenSSH's server passes on that glibc's own signals, 32 and 33, were ignored when the test started it.
+    "ssh $H 'id; pwd; umask; grep -E \"^Sig(Ign|Blk)\" /proc/self/status | cut -c18-; ls /proc/self/fd'",
     "echo in | ssh $H 'cat; echo error >&2; exit 7'",
     "ssh $H '(sleep 3; echo late) & echo early'",
     "ssh-agent sh -c 'ssh-add -q; ssh -A $H \". ./variables; ssh-add -T .ssh/id_ed25519.pub && ssh-add -l\"'",
@@ -119,9 +120,9 @@ fn a_session_is_changed_within_the_rules_and_warned_before_it_stops() {
 users: {ann: {session_idle: 30m}}\n",
     );
     lab.ann(CLIENT_SETUP).ok();
-    assert!(lab.ann("hoist session create dev --idle 0 busybox").fails(125).contains("idle for 30m at most"));
+    assert!(lab.ann("hoist session create dev --idle 0 busybox").fails(125).contains("idle for 30m0s at most"));
     lab.ann(&format!("hoist session create dev --partition urgent --gpus 1 --grace 6s {ON_WORKER} busybox")).ok();
-    assert_eq!(lab.ann("hoist session ls --format '{{.Idle}}'").ok(), "30m\n");
+    assert_eq!(lab.ann("hoist session ls --format '{{.Idle}}'").ok(), "30m0s\n");
 
     let commands = "sbatch -W -o out --wrap 'srun id -un' >&2; cat out; squeue -h -o %j; srun echo ran </dev/null";
     assert_eq!(lab.ann(&format!("ssh dev.hoist \"set -e; {commands}\"")).ok(), "ann\ndev\nran\n");
@@ -134,7 +135,7 @@ users: {ann: {session_idle: 30m}}\n",
         ("--gpus all --restart", "cannot request all devices"),
         ("--partition closed --restart", "does not allow user ann"),
         ("--time 3h --restart", "2 hours at most"),
-        ("--idle 0", "30m at most"),
+        ("--idle 0", "30m0s at most"),
         ("--memory much", "much"),
         ("", "nothing to change"),
     ] {
@@ -142,7 +143,7 @@ users: {ann: {session_idle: 30m}}\n",
         assert!(done.code != 0 && done.stderr.contains(why), "{flags}: {done:?}");
     }
     assert!(lab.user("bob", "m1", "hoist session update ann/dev --idle 1m").fails(1).contains("no such session"));
-    assert_eq!(lab.ann("hoist session update dev --idle 9m --format '{{.State}} {{.Idle}}'").ok(), "running 9m\n");
+    assert_eq!(lab.ann("hoist session update dev --idle 9m --format '{{.State}} {{.Idle}}'").ok(), "running 9m0s\n");
 
     let resources = lab.ann("hoist session update dev --gpus 2 --cpus 1 --restart --format '{{.Resources}}'").ok();
     assert!(resources.contains("400"), "{resources}");
