@@ -137,8 +137,9 @@ impl TaskDriver {
             return NextStep::Pause(PREDECESSOR_POLL_INTERVAL);
         }
 
-        self.announce_stop(task, task.job_orders.stop_cause).await;
         self.container = self.find_container(task).await;
+        self.thaw_to_stop(task).await;
+        self.announce_stop(task, task.job_orders.stop_cause).await;
         self.drain(task).await;
         if let Some(container) = &self.container {
             if let Err(error) = self.machine().stop(&container.id, task).await {

@@ -15,7 +15,7 @@ use hoist_proto::{
     clock::{Timestamp, system},
     id::NodeId,
     protocol::Protocol,
-    spec::{NodeDescription, NodeTls, Task, TaskCheckpoint, TaskState, TaskStatus},
+    spec::{NodeDescription, NodeTls, Task, TaskCheckpoint, TaskFreeze, TaskState, TaskStatus},
     wire::SessionMessage,
 };
 use tonic::Status;
@@ -30,6 +30,8 @@ struct FakeMachine {
     started: Timestamp,
     exit_code: Option<i32>,
     starts: AtomicUsize,
+    /// The requests to freeze, thaw and stop the container, in their order.
+    requests: Mutex<Vec<&'static str>>,
     saved: Mutex<Vec<u8>>,
 }
 
@@ -66,7 +68,13 @@ impl Containers for FakeMachine {
         Ok(())
     }
 
+    async fn set_frozen(&self, _: &str, frozen: bool) -> Result<(), String> {
+        self.requests.lock().unwrap().push(if frozen { "freeze" } else { "thaw" });
+        Ok(())
+    }
+
     async fn stop(&self, _: &str, _: &Task) -> Result<(), String> {
+        self.requests.lock().unwrap().push("stop");
         Ok(())
     }
 
@@ -144,21 +152,7 @@ async fn go_on_from(
         TaskStatus { state, at: START_REQUESTED_AT, container_id: Some(CONTAINER_ID.into()), ..TaskStatus::default() };
     let task = Task { status, project: project.map(Into::into), ..task() };
     let id = task.id.clone();
-    let assigned = SavedAssignments { format: 1, tasks: [(id.clone(), task)].into(), ..SavedAssignments::default() };
-    let machine = Arc::new(FakeMachine {
-        state: Mutex::new(container),
-        started,
-        exit_code,
-        starts: AtomicUsize::new(0),
-        saved: Mutex::new(serde_json::to_vec(&assigned).unwrap()),
-    });
-    let config = NodeConfig {
-        node: NodeId::random(),
-        clock: system(),
-        protocol: Protocol::NEWEST,
-        dispatchers: Arc::new(UnreachableDispatchers),
-    };
-    let agent = Agent::start_on_machine(machine.clone(), config).await;
+    let (agent, machine) = start_agent(task, container, exit_code, started).await;
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!(machine.starts.load(Ordering::SeqCst), 0, "the managers could still say that the task has moved");
 
@@ -166,6 +160,48 @@ async fn go_on_from(
     agent.stop().await;
     let saved: SavedAssignments = serde_json::from_slice(&machine.saved.lock().unwrap()).unwrap();
     (machine.starts.load(Ordering::SeqCst), saved.tasks[&id].status.state)
+}
+
+/// Starts an agent whose predecessor has saved this task.
+async fn start_agent(
+    task: Task,
+    container: TaskState,
+    exit_code: Option<i32>,
+    started: Timestamp,
+) -> (Agent, Arc<FakeMachine>) {
+    let tasks = [(task.id.clone(), task)].into();
+    let assigned = SavedAssignments { format: 1, tasks, ..SavedAssignments::default() };
+    let machine = Arc::new(FakeMachine {
+        state: Mutex::new(container),
+        started,
+        exit_code,
+        starts: AtomicUsize::new(0),
+        requests: Mutex::default(),
+        saved: Mutex::new(serde_json::to_vec(&assigned).unwrap()),
+    });
+
+    let config = NodeConfig {
+        node: NodeId::random(),
+        clock: system(),
+        protocol: Protocol::NEWEST,
+        dispatchers: Arc::new(UnreachableDispatchers),
+    };
+    (Agent::start_on_machine(machine.clone(), config).await, machine)
+}
+
+#[tokio::test(start_paused = true)]
+async fn suspended_task_is_thawed_before_it_is_stopped_or_removed() {
+    for desired in [TaskState::Shutdown, TaskState::Remove] {
+        let container_id = Some(CONTAINER_ID.into());
+        let status = TaskStatus { state: TaskState::Running, container_id, ..TaskStatus::default() };
+        let task = Task { status, desired, freeze: Some(TaskFreeze::Frozen), ..task() };
+
+        let (agent, machine) = start_agent(task, TaskState::Running, None, JUST_AFTER_REQUEST).await;
+        tokio::time::sleep(Duration::from_secs(9)).await;
+        agent.stop().await;
+
+        assert_eq!(*machine.requests.lock().unwrap(), ["thaw", "stop"], "{desired:?}");
+    }
 }
 
 /// The manager's restart policy decides whether a finished task is replaced. The agent must not restart it, or a job
