@@ -6,7 +6,6 @@ mod data;
 mod exec;
 mod files;
 mod freeze;
-mod job_signals;
 mod task_images;
 
 use std::collections::BTreeMap;
@@ -38,7 +37,6 @@ use crate::selinux::Selinux;
 use crate::streams::{AttachedStreams, LogStream};
 use crate::{EngineError, Result};
 pub use freeze::{FrozenContainers, run_thaw_helper_if_invoked};
-pub use job_signals::JobSignalTarget;
 
 /// The containers of one machine. Clones share one engine.
 #[derive(Clone)]

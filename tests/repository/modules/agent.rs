@@ -257,6 +257,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
                 "cluster_networks",
             ],
         ),
+        ("job_signals", &["engine", "error", "exec", "model", "record"]),
         ("logs", &["container", "engine", "error", "inner", "io", "model", "streams"]),
         ("query", &["container", "error", "inner", "lifecycle", "model", "observe", "record"]),
     ],

@@ -5,8 +5,7 @@ use std::{path::Path, time::Duration};
 use hoist_proto::spec::JobBatch;
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 
-use super::Engine;
-use crate::{ContainerStatus, EngineError, Result, exec::RunningExec, model::ExecSpec, record::signal_number};
+use crate::{ContainerStatus, Engine, EngineError, Result, exec::RunningExec, model::ExecSpec, record::signal_number};
 
 const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_HELPER_OUTPUT_BYTES: usize = 4096;
