@@ -299,7 +299,7 @@ fn preempt_and_resume_counter(host: &TestHost) -> String {
     let all = processors();
     let rules = host.write("rules.yaml", "partitions:\n  - {name: all, preempt: true}\n");
     host.hoist(&["queue", "rules", &rules.display().to_string()]).ok();
-    let count = "echo began >>/begun; i=0; while true; do i=$((i+1)); echo $i; sleep 0.1; done";
+    let count = "echo began >>/begun; cp /begun /tmp; i=0; while true; do i=$((i+1)); echo $i; sleep 0.1; done";
     host.hoist(&[
         "job",
         "submit",
@@ -339,9 +339,9 @@ fn preempt_and_resume_counter(host: &TestHost) -> String {
     assert!(wait_until(|| host.job_state("1") == "running"), "{}", host.job_state("1"));
     assert!(wait_until(|| host.hoist(&["job", "logs", "1"]).stdout.lines().count() > 2));
     let container = host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok();
-    let begun = host.hoist(&["exec", container.trim(), "cat", "/begun"]).ok();
+    let begun = host.hoist(&["exec", container.trim(), "cat", "/begun", "/tmp/begun"]).ok();
     let first = host.hoist(&["job", "logs", "1"]).ok().lines().next().unwrap().to_owned();
-    assert_eq!(begun, "began\n", "a file of its own came along, or is not there yet");
+    assert_eq!(begun, "began\nbegan\n", "a file of its own came along, or is not there yet");
     first
 }
 

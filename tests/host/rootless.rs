@@ -42,6 +42,15 @@ fn routes_are_served_at_ports_that_the_user_may_open() {
 }
 
 #[test]
+fn jobs_have_own_cpus_and_limited_scratch_space_without_a_cgroup() {
+    let user = TestUser::plain(64187);
+    let script = "trap exit TERM; nproc; exec 3>/tmp/big; rm /tmp/big; head -c 3000000 /dev/zero >&3; sleep 60 & wait";
+
+    let ended = user.hoist(&["job", "run", "--scratch", "1m", "busybox", "sh", "-c", script]);
+    assert!(ended.stdout == "1\n" && ended.stderr.contains("exceeded its scratch space"), "{ended:?}");
+}
+
+#[test]
 fn cp_reaches_the_mounts_of_a_stopped_container() {
     for user in [TestUser::plain(64171), TestUser::new(64172, "tester:3200000:65536\n")] {
         user.write("in", "in");

@@ -167,7 +167,7 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
     // A directory that the script has chosen stays.
     for (name, dir) in super::scratch::variables() {
         let given = command.get_envs().find(|(other, _)| *other == name).and_then(|(_, value)| value);
-        if given.is_none_or(|given| given == "/tmp" || given == "/.hoist/tmp") {
+        if given.is_none_or(super::scratch::is_default) {
             command.env(name, dir);
         }
     }

@@ -12,6 +12,10 @@ fn a_sif_file_runs_on_another_node_with_its_environment() {
     lab.ann(&format!("{MAKE_TREE}; hoist apptainer build mine.sif mine.def")).ok();
     let script = "cat /owner; echo $GREETING; hostname";
     assert_eq!(lab.sbatch("-w w1 --container-image=./mine.sif", script).ok(), "ann\nhello\nw1\n");
+
+    lab.ann("hoist session create tools ./mine.sif; hoist session ssh-config >config").ok();
+    assert_eq!(lab.ann("ssh -F config tools.hoist 'echo $GREETING'").ok(), "hello\n");
+
     // The file is only sent once.
     let again = lab.ann("hoist job run ./mine.sif cat /owner");
     assert!(!again.stderr.contains("sending"), "{again:?}");

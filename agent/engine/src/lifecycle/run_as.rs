@@ -37,6 +37,8 @@ pub(super) struct OpenedMountSource {
     file: OwnedFd,
     source: String,
     target: String,
+    /// The mount point is in the job's own `/var/tmp`, which covers the one in the node's `/var`.
+    is_in_scratch: bool,
 }
 
 impl OpenedMountSource {
@@ -48,7 +50,7 @@ impl OpenedMountSource {
             let why = format!("user {} cannot mount {source}: {error}", run_as.uid);
             EngineError::InvalidParameter(why)
         })?;
-        Ok(Self { file, source: source.to_owned(), target: crate::spec::clean(target) })
+        Ok(Self { file, source: source.to_owned(), target: crate::spec::clean(target), is_in_scratch: false })
     }
 
     /// Returns the mount of the opened file.
@@ -146,7 +148,8 @@ pub(super) async fn open_node_files(
 
             let opened = free.filter_map(|(path, kind)| {
                 let file = rustix::fs::open(&path, kind | OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
-                Some(OpenedMountSource { file, source: path.clone(), target: path })
+                let is_in_scratch = path.starts_with("/var/tmp/") && !Path::new("/var/tmp").is_symlink();
+                Some(OpenedMountSource { file, source: path.clone(), target: path, is_in_scratch })
             });
             Ok(opened.collect())
         })
@@ -196,7 +199,7 @@ pub(super) fn check(record: &ContainerRecord, root: &LayerUnion, opened: &[Opene
         let around = around.filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.target).ok()?)));
         around.max_by_key(|(mount, _)| mount.target.len()).map(|(mount, rest)| (mount, rest.to_owned()))
     };
-    for mount in opened {
+    for mount in opened.iter().filter(|mount| !mount.is_in_scratch) {
         if let Some((around, rest)) = below(&mount.target)
             && !around.has(&rest)
         {
