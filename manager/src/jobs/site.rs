@@ -38,7 +38,13 @@ pub(super) fn check_project(tables: &Tables, spec: &JobSpec, user: &str) -> Resu
     }
     let why = if rules.projects.contains_key(project) { "is not a member of" } else { "cannot use the unknown" };
     let others = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
-    Err(JobRequestError::Forbidden(format!("user {user} {why} project {project:?}; available projects: {others}")))
+    let hint = match spec.session {
+        Some(_) => format!("; move an existing session with hoist job update --project '' {}", spec.name),
+        None => String::new(),
+    };
+    Err(JobRequestError::Forbidden(format!(
+        "user {user} {why} project {project:?}; available projects: {others}{hint}"
+    )))
 }
 
 /// Gives a job with GPUs the partition's number of CPUs for them, unless it requests some.

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use hoist_proto::spec::{JobSpec, JobState, SessionSpec, SessionState, Task, TaskStatus};
+use hoist_proto::spec::{
+    AccountSpec, JobChange, JobSpec, JobState, QueueSpec, SessionSpec, SessionState, Task, TaskStatus,
+};
 
 use super::tests::{JobQueueFixture, caller, job};
 use crate::control::{SessionStep, StartingSession};
@@ -69,4 +71,25 @@ async fn a_container_is_kept_until_the_next_one_has_its_files() {
     lab.control.remove_session(&ann, "dev").await.unwrap();
     lab.run().await;
     assert_eq!(lab.containers(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_stopped_session_can_leave_a_project_that_no_longer_admits_its_owner() {
+    let lab = JobQueueFixture::new(1, 1).await;
+    let ann = caller("ann");
+    let spec = JobSpec { session: Some(SessionSpec::default()), project: Some("vision".into()), ..job("dev", 1) };
+    lab.submit("ann", spec).await;
+    lab.control.stop_session(&ann, "dev").await.unwrap();
+    lab.run().await;
+
+    let vision = AccountSpec { members: Some(vec!["bob".into()]), ..AccountSpec::default() };
+    let rules = QueueSpec { projects: [("vision".into(), vision)].into(), ..QueueSpec::default() };
+    lab.control.set_queue_spec(caller("root"), rules).await.unwrap();
+    let refusal = lab.control.start_session(&ann, "dev").await.unwrap_err();
+    assert!(refusal.to_string().contains("hoist job update --project '' dev"), "{refusal}");
+
+    let change = JobChange { project: Some(String::new()), ..JobChange::default() };
+    lab.control.update_jobs(ann.clone(), "dev", change).await.unwrap();
+    lab.control.start_session(&ann, "dev").await.unwrap();
+    assert_eq!(lab.get("1").spec.project, None);
 }
