@@ -8,11 +8,11 @@ mod over_quota;
 
 use std::{
     cell::Cell,
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     hash::Hash,
 };
 
-use self::over_quota::{QuotaRefusal, QuotaReservation};
+use self::over_quota::{QuotaRefusal, QuotaReservation, QuotaWaiter};
 use crate::{
     Account, JobCost, JobShape, JobStanding, Millis, NO_END_TIME, NodePlacement, PassInput, PendingEntry,
     PendingReason, PlannedStart, QueuePlan, WaitingJob,
@@ -106,7 +106,7 @@ struct SchedulingPass<'a, I> {
     quota_reservations: HashMap<QuotaHolder<'a>, QuotaReservation<I>>,
     failed: HashMap<JobGroupKey<'a>, FailedSearch<I>>,
     /// The shapes and accounts for which no room could be made in a quota.
-    over_quota: HashSet<(usize, &'a Account)>,
+    over_quota: HashMap<(usize, &'a Account), QuotaWaiter<'a>>,
     out: QueuePlan<I>,
 }
 
@@ -145,7 +145,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
             holds: Vec::new(),
             quota_reservations: HashMap::new(),
             failed: HashMap::new(),
-            over_quota: HashSet::new(),
+            over_quota: HashMap::new(),
             out: QueuePlan { starts: Vec::new(), preempt: Vec::new(), stays, standings: Vec::new() },
         }
     }

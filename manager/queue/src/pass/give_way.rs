@@ -127,7 +127,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         for place in &going {
             lab.release_all(&self.input.running[*place].on);
         }
-        let affords = |cost: &JobCost| ledger.exceeded(quotas, cost, job.limit).is_none();
+        let affords = |cost: &JobCost| self.refusal_in(&ledger, applicant, cost).is_none();
         let rules = self.rules(applicant, &affords);
         let others = self.candidates(|place| {
             !going.contains(&place) && (self.has_lower_standing(place) || self.outranks(job, place))

@@ -8,7 +8,7 @@ use std::hash::Hash;
 use super::{Applicant, PendingOutcome, PendingReason, SchedulingPass};
 use crate::{
     JobCost, Millis,
-    ledger::{JobQuotas, QuotaHolder},
+    ledger::{JobQuotas, QuotaHolder, QuotaLedger},
 };
 
 /// How long a job waits before room in its quotas is reserved for it.
@@ -21,6 +21,13 @@ pub(super) struct QuotaReservation<I> {
     from: Millis,
 }
 
+/// A job for which no room could be made in its quotas.
+pub(super) struct QuotaWaiter<'a> {
+    quotas: JobQuotas<'a>,
+    cost: JobCost,
+    limit: Option<Millis>,
+}
+
 /// Why a quota does not admit a job with this cost.
 pub(super) struct QuotaRefusal<'a> {
     holder: QuotaHolder<'a>,
@@ -31,7 +38,16 @@ pub(super) struct QuotaRefusal<'a> {
 impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
     /// Checks a job against all its quotas, and the reservations in them.
     pub(super) fn refusal(&self, applicant: &Applicant<'a, I>, cost: &JobCost) -> Option<QuotaRefusal<'a>> {
-        if let Some(quota) = self.ledger.exceeded(applicant.quotas, cost, applicant.budgeted_time()) {
+        self.refusal_in(&self.ledger, applicant, cost)
+    }
+
+    pub(super) fn refusal_in(
+        &self,
+        ledger: &QuotaLedger<'a>,
+        applicant: &Applicant<'a, I>,
+        cost: &JobCost,
+    ) -> Option<QuotaRefusal<'a>> {
+        if let Some(quota) = ledger.exceeded(applicant.quotas, cost, applicant.budgeted_time()) {
             let why = match cost.stranded.is_empty() {
                 true => "",
                 false => "; the job would take the CPUs or memory of other GPUs, which count as well",
@@ -46,7 +62,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
             }
 
             let quota = applicant.quotas.only(holder);
-            let mut ledger = self.ledger.excerpt(quota);
+            let mut ledger = ledger.excerpt(quota);
             ledger.take(quota, &reserved.cost, 0);
             ledger.exceeded(quota, cost, None)?;
 
@@ -60,11 +76,15 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         let job = applicant.job;
         let group = (job.shape, &job.account);
 
-        if self.standing.is_regular() && !self.over_quota.contains(&group) {
-            if let Some(found) = self.outrank_in_quota(applicant, &refusal.cost) {
+        if self.standing.is_regular() && !self.over_quota.contains_key(&group) {
+            if let Some(found) = self.outrank_in_quota(applicant, &refusal.cost)
+                && !self.admits_job_ahead(&found.jobs)
+            {
                 return self.preempt(applicant, found);
             }
-            self.over_quota.insert(group);
+
+            let waiter = QuotaWaiter { quotas: applicant.quotas, cost: refusal.cost.clone(), limit: job.limit };
+            self.over_quota.insert(group, waiter);
 
             let quota = applicant.quotas.only(refusal.holder);
             if self.is_overdue(applicant)
@@ -75,6 +95,18 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
             }
         }
         (PendingReason::Quota(refusal.reason), None)
+    }
+
+    /// Returns whether the room that these victims leave in a quota would go to a job that is ahead in the queue. While
+    /// that one waits for its nodes, they could be backfilled and preempted again without end.
+    fn admits_job_ahead(&self, victims: &[usize]) -> bool {
+        let victims = || victims.iter().map(|place| &self.running[*place]).filter(|job| job.standing.is_regular());
+
+        self.over_quota.values().filter(|ahead| victims().any(|job| job.quotas.overlaps(ahead.quotas))).any(|ahead| {
+            let mut ledger = self.ledger.excerpt(ahead.quotas);
+            victims().for_each(|job| ledger.release(job.quotas, &job.cost));
+            ledger.exceeded(ahead.quotas, &ahead.cost, ahead.limit).is_none()
+        })
     }
 
     pub(super) fn is_overdue(&self, applicant: &Applicant<'a, I>) -> bool {

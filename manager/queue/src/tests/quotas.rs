@@ -156,6 +156,24 @@ fn job_of_lower_priority_makes_room_in_a_full_quota() {
 }
 
 #[test]
+fn no_job_is_preempted_for_room_in_a_quota_that_goes_to_a_job_ahead() {
+    // The large job waits for the node, or has reserved the quota.
+    for (other, submitted) in [("bob", NOW), ("ann", NOW - HOUR)] {
+        let mut bench = QueueFixture::new(&[4]).with_quota(4);
+        bench.partitions[0].0.preemption = Preemption::Requeue;
+        bench.run("other", other, 0, 1, Some(2)).priority = 9;
+        bench.run("short", "ann", 0, 3, Some(1));
+        bench.wait("long", "ann", 2, Some(5)).priority = 1;
+        assert_eq!(bench.victims(), ["short"]);
+
+        let large = bench.wait("large", "ann", 4, Some(1));
+        large.priority = 2;
+        large.submitted = submitted;
+        assert!(bench.victims().is_empty(), "{other}");
+    }
+}
+
+#[test]
 fn small_jobs_stop_passing_one_that_has_waited_long_for_its_quota() {
     let mut bench = QueueFixture::new(&[8]).with_quota(2);
     bench.run("old", "ann", 0, 1, Some(2));
