@@ -1,4 +1,4 @@
-//! Ends the jobs of an `srun` or `salloc` that was killed, or whose machine is lost.
+//! Tracks whether the `srun` or `salloc` that has submitted a job is still there.
 //!
 //! Such a command keeps a request to the leader open. That is not stored: it connects to the next leader again.
 
@@ -11,18 +11,15 @@ use std::{
 use hoist_proto::{
     id::{JobId, NodeId},
     protocol::Protocol,
-    spec::{Job, JobSpec, JobState, NodeState},
+    spec::{Job, JobSpec, NodeState},
 };
-use hoist_store::{Store, StoreError, Tables, Tx, WatchWakeup};
+use hoist_store::Tables;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// The time in which a command must connect again. A node that is cut off counts as down before it is over.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for a command whose node is down or unknown: a restart of its daemon must not end the job.
 const LOST_NODE_TIMEOUT: Duration = Duration::from_secs(300);
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const REASON: &str = "the srun or salloc that submitted it is gone";
 
 /// The commands that wait for their jobs.
 #[derive(Debug, Clone, Default)]
@@ -67,6 +64,10 @@ impl Attendance {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
     /// Records that a command on this node waits for a job.
     pub(crate) fn attend(&self, job: &Job, node: NodeId) -> AttendanceGuard {
         let mut attendants = self.lock();
@@ -81,14 +82,14 @@ impl Attendance {
         guard
     }
 
-    fn track(&self, job: &Job) {
+    pub(crate) fn track(&self, job: &Job) {
         if needs_attendant(job) {
             self.lock().entry(job.id.clone()).or_insert_with(|| Attendant::new(Instant::now()));
         }
     }
 
     /// Gives all commands their full time: nothing is known about the period in which another manager was the leader.
-    fn track_all(&self, tables: &Tables) {
+    pub(crate) fn track_all(&self, tables: &Tables) {
         for attendant in self.lock().values_mut() {
             attendant.last_seen = Instant::now();
             attendant.last_excused = Instant::now();
@@ -96,7 +97,7 @@ impl Attendance {
         tables.open_jobs().for_each(|job| self.track(job));
     }
 
-    fn abandoned(&self, tables: &Tables) -> Vec<JobId> {
+    pub(crate) fn abandoned(&self, tables: &Tables) -> Vec<JobId> {
         let mut attendants = self.lock();
         attendants.retain(|id, _| tables.jobs().get(id).is_some_and(|job| needs_attendant(job)));
 
@@ -109,7 +110,7 @@ impl Attendance {
     }
 }
 
-fn needs_attendant(job: &Job) -> bool {
+pub(crate) fn needs_attendant(job: &Job) -> bool {
     let is_ending = job.status.leaving.unwrap_or(job.status.state).is_final();
     !is_ending && job.spec.batch.as_ref().is_some_and(|batch| batch.attended)
 }
@@ -120,44 +121,6 @@ pub(super) fn limit_to_protocol(tables: &Tables, spec: &mut JobSpec) {
         batch.attended = false;
         batch.without_rank_variables = false;
     }
-}
-
-/// Runs until cancelled; fails only if the store does.
-pub(crate) async fn run(store: Store, attendance: Attendance, cancel: CancellationToken) -> Result<(), StoreError> {
-    let ((), mut watch) = store.watch(|tables| attendance.track_all(tables));
-    let mut next_check = Instant::now();
-    loop {
-        let has_jobs = !attendance.lock().is_empty();
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => return Ok(()),
-            () = tokio::time::sleep_until(next_check), if has_jobs => {
-                let abandoned = store.view(|tables| attendance.abandoned(tables));
-                if !abandoned.is_empty() {
-                    let written = store.update(|tx| cancel_jobs(tx, &abandoned)).await;
-                    crate::retry::wait_for_log(written, "attendance").await?;
-                }
-                next_check = Instant::now() + CHECK_INTERVAL;
-            }
-            wake = watch.next() => match wake {
-                WatchWakeup::Commits(commits) => {
-                    let events = commits.iter().flat_map(|commit| commit.events.iter());
-                    events.filter_map(|event| event.of::<Job>()?.1).for_each(|job| attendance.track(job));
-                }
-                WatchWakeup::Resync => store.view(|tables| attendance.track_all(tables)),
-                WatchWakeup::Closed => return Ok(()),
-            },
-        }
-    }
-}
-
-fn cancel_jobs(tx: &mut Tx<'_>, ids: &[JobId]) -> Result<(), StoreError> {
-    for id in ids {
-        let Some(job) = tx.jobs().get(id).filter(|job| needs_attendant(job)).cloned() else { continue };
-        tracing::info!("cancelling job {}: {REASON}", job.label());
-        super::end(tx, &job, JobState::Cancelled, REASON.into())?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]
