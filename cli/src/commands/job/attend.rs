@@ -185,8 +185,12 @@ impl<'a> AttendedJob<'a> {
             Shown::Until(time) => Some(time),
             Shown::All => return Ok(shown),
         };
-        let is_running = async || attach::target(self.cx, container).await.map(|target| target.state.running);
-        let streams = match is_running().await {
+        let is_running = async || match attach::target(self.cx, container).await {
+            // A requeue removes the container; a worker may then no longer ask about it.
+            Err(failure) if is_permanent(&failure) => Ok(false),
+            found => found.map(|target| target.state.running),
+        };
+        let streams = match attach::target(self.cx, container).await.map(|target| target.state.running) {
             _ if self.streams == JobStreams::LogsOfAllTasks => self.streams,
             Ok(true) => self.streams,
             Ok(false) => JobStreams::Log,
@@ -299,9 +303,9 @@ pub async fn cancel(cx: &Context, job: &str) -> Result<(), Failure> {
     Err(Failure::new(format!("cannot cancel job {job}: {why}; try hoist job cancel {job}")))
 }
 
-/// Returns whether the same request would fail again.
+/// Returns whether the same request would fail again. A worker that reaches no manager answers with 400.
 fn is_permanent(failure: &Failure) -> bool {
-    matches!(failure.status, Some(400..=404 | 501))
+    matches!(failure.status, Some(401..=404 | 501))
 }
 
 /// Returns whether the terminal or the reader of the output is gone.
