@@ -174,7 +174,6 @@ impl JobProcesses {
                 Some(TIME_WARNING_SIGNAL) => early = Some((self.options.warning, self.options.warns_script)),
                 Some(cause) if notice::is_cause(cause) => notice::write_stop(capture, Some(cause)),
                 Some(REQUEUE_SIGNAL) if self.main.is_some() => {
-                    notice::write_stop(capture, Some(notice::REQUEUE));
                     (again, stopping) = (true, true);
                     deadline = Some(Instant::now() + REQUEUE_GRACE_PERIOD);
                     self.end();
