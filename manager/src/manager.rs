@@ -291,7 +291,7 @@ impl Manager {
 
 /// Everything that the leader's loops need.
 struct LeaderLoopContext {
-    attendance: crate::jobs::attendance::Attendance,
+    attendance: queue::Attendance,
     store: Store,
     raft: Raft,
     dispatcher: Dispatcher,
@@ -314,7 +314,7 @@ impl LeaderLoopContext {
             "queue",
             queue::run(store.clone(), self.dispatcher.device_usage(), self.images.clone(), token.clone()),
         ));
-        let attendance = crate::jobs::attendance::run(store.clone(), self.attendance.clone(), token.clone());
+        let attendance = queue::abandoned::run(store.clone(), self.attendance.clone(), token.clone());
         loops.spawn(named("attendance loop", attendance));
         loops.spawn(named("revisions' loop", revisions::run(store.clone(), token.clone())));
         loops.spawn(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));

@@ -13,6 +13,7 @@
 //! - `expiry` removes jobs after `keep_hours`.
 //! - `run` is the loop.
 
+pub(crate) mod abandoned;
 mod absence;
 #[cfg(test)]
 mod admin_tests;
@@ -51,3 +52,5 @@ mod tests;
 #[cfg(test)]
 pub(crate) use run::pass;
 pub(crate) use run::run;
+
+pub(crate) use crate::jobs::attendance::Attendance;
