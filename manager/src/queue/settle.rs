@@ -25,6 +25,8 @@ use crate::{
 
 /// A job fails once its nodes could not start it this many times in a row.
 const MAX_FAILED_STARTS: u32 = 12;
+/// How often to look at a job whose time is up before its nodes have been checked.
+const CHECK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks every job that has not ended; returns the next time at which something is due.
 pub(crate) fn settle(
@@ -110,6 +112,10 @@ fn running(
         Some(limit) if limit > now => {
             alarm(limit);
             warn(tx, job, limit, now, alarm)?;
+        }
+        // A prolog or a directory that hangs must reach its own time limit, or its node would time out job after job.
+        Some(_) if any_task(tx, job, |task| is_being_checked(tx, task)) => {
+            alarm(tasks::saturating_add_time(now, CHECK_POLL_INTERVAL));
         }
         Some(_) if job.status.leaving.is_none() => {
             let limit = job.spec.time_limit.unwrap_or_default();
@@ -279,6 +285,10 @@ fn trouble(tables: &Tables, job: &Job, task: &Task, several: bool) -> Option<Tas
         }
         _ => None,
     }
+}
+
+fn is_being_checked(tables: &Tables, task: &Task) -> bool {
+    task.spec.job.is_some() && task.status.state == TaskState::Accepted && !is_lost(tables, task)
 }
 
 fn is_refused_by_node(task: &Task) -> bool {

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::GpuLab;
+use crate::support::wait_until;
 
 const NODES: &str = "sinfo -h -N -p shell -o '%N %t'";
 const ALL_IDLE: &str = "m1 idle\nw1 idle\n";
@@ -46,7 +47,7 @@ fn failed_scripts_set_a_node_aside_and_the_epilog_outlasts_restarts() {
 
     // The only GPU left waits for an epilog, which a restart interrupts.
     lab.root("touch /home/data/hold-epilog-w1; hoist gpu drain --node w1 lab.example/gpu=0").ok();
-    lab.wait_for("sbatch --test-only -w w1 --gpus=2 --wrap true >/dev/null 2>&1 || echo drained", "drained\n");
+    assert!(wait_until(|| lab.root("hoist node inspect w1").stdout.contains("SetAside")));
     lab.ann("for line in 'exit 7' 'touch began; sleep 600'; do sbatch -p kept -w w1 --gpus=1 --no-requeue --wrap \"$line\"; done").ok();
     lab.wait_for("cat /home/data/log-2", "prolog-w1 ann 1\nepilog-w1 ann 1 7\n");
     lab.site.shell("hoist lab stop w1; hoist lab start w1").ok();
@@ -67,6 +68,13 @@ fn failed_scripts_set_a_node_aside_and_the_epilog_outlasts_restarts() {
     lab.wait_for("sinfo -hR -o %E", "fan; health check exited with code 3: broken\n");
     lab.root("rm /home/data/fail-*").ok();
     lab.wait_for("sinfo -hR -o %E", "fan\n");
+
+    // The job's time is up before that of its prolog.
+    let hanging = "partitions: [{ name: stuck, prolog: sleep 600, script_timeout_seconds: 5 }]";
+    lab.root(&format!("echo '{hanging}' >stuck.yaml; hoist queue rules stuck.yaml")).ok();
+    lab.root("hoist job submit --time 3s busybox true").ok();
+    assert!(wait_until(|| lab.root("sinfo -hR -o %E").stdout.contains("prolog timed out after 5 s")));
+    assert!(wait_until(|| lab.root("squeue -h -o %T").stdout == "PENDING\n"));
 }
 
 #[test]
