@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, env, time::Instant};
 
 use hoist_queue::{
     Account, AccountUsages, DecayingUsage, DeviceCandidates, DeviceDemand, JobShape, Millis, Node, NodeCapacity,
-    NodeDevices, NodeGpus, NodeInventory, Partition, PassInput, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob,
-    TaskSpread, WaitingJob, plan,
+    NodeDevices, NodeGpus, NodeInventory, Partition, PassInput, PendingReason, QueuePolicy, Quota, Quotas,
+    ResourceAmount, RunningJob, TaskSpread, WaitingJob, plan,
 };
 
 const HOUR_MILLIS: Millis = 3_600_000;
@@ -176,6 +176,7 @@ fn month(setup: &SimulationOptions, shapes: &[JobShape]) -> Vec<SimulatedJob> {
                     blocked: None,
                     array: None,
                     home: None,
+                    is_given_way: false,
                     preemptible: false,
                 },
                 runs,
@@ -311,6 +312,11 @@ fn replay(
         let plan = plan(&input);
         slowest = slowest.max(before.elapsed().as_secs_f64());
         passes += 1;
+
+        let given_way = plan.stays.iter().filter(|stay| matches!(stay.reason, PendingReason::GivenWay(_)));
+        let given_way: Vec<u32> = given_way.map(|stay| stay.id).collect();
+        waiting.iter_mut().for_each(|job| job.is_given_way = given_way.contains(&job.id));
+
         for (id, _) in plan.preempt {
             let job = running.iter_mut().find(|job| job.id == id).unwrap();
             job.leaving = true;

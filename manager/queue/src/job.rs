@@ -76,6 +76,8 @@ pub struct WaitingJob<I> {
     /// The node with the job's checkpoint, by its index in [`crate::NodeInventory`]. The job starts there if it fits, but does
     /// not wait for this node.
     pub home: Option<usize>,
+    /// The last pass has kept the resources of jobs that are being stopped for this one.
+    pub is_given_way: bool,
     /// Whether the job may exceed its quotas, and gives way to others in return.
     pub preemptible: bool,
 }

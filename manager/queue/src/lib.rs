@@ -42,7 +42,7 @@ pub use lab::{Node, NodeInventory};
 pub use machine::{DeviceCandidates, DeviceDemand, DevicePick, NodeDevices};
 pub use pass::plan;
 pub use place::{UnsatisfiableRequest, why_unsatisfiable};
-pub use plan::{PassInput, PendingEntry, PendingReason, PlannedStart, QueuePlan};
+pub use plan::{GIVEN_WAY_REASON, PassInput, PendingEntry, PendingReason, PlannedStart, QueuePlan};
 pub use policy::{NodeBooking, Partition, Preemption, QueuePolicy};
 pub use quota::{Quota, Quotas};
 pub use usage::{Account, AccountUsages, DecayingUsage};

@@ -66,14 +66,17 @@ pub(crate) fn order<I>(input: &PassInput<'_, I>, preemptible: bool) -> Vec<usize
     let PassInput { waiting, usages, now, policy, .. } = *input;
     let weights: Vec<f64> = input.shapes.iter().map(|shape| weight(shape, &input.lab)).collect();
 
-    let mut levels: BTreeMap<Reverse<(i32, i32, i32)>, Vec<usize>> = BTreeMap::new();
+    let mut levels: BTreeMap<Reverse<(bool, i32, i32, i32)>, Vec<usize>> = BTreeMap::new();
     for (place, job) in waiting.iter().enumerate().filter(|(_, job)| job.preemptible == preemptible) {
         let partition = input.partition_of(job.shape);
         let aged = aged_priority(job, now, policy);
         // Age does not take a job past one that could preempt it. An old job would otherwise take back the resources
         // that it has just given up, again and again.
         let rank = if partition.preemption == Preemption::Requeue { job.priority } else { aged };
-        levels.entry(Reverse((partition.priority, rank, aged))).or_default().push(place);
+
+        // Room goes to the job for which it was made. If another one could reserve it, the victims would be backfilled
+        // there and preempted again, without end.
+        levels.entry(Reverse((job.is_given_way, partition.priority, rank, aged))).or_default().push(place);
     }
     let mut ordered = Vec::with_capacity(waiting.len());
     // The usage that was added in this pass, for all priorities.

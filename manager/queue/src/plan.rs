@@ -78,12 +78,15 @@ pub enum PendingReason<I> {
     Behind(I),
 }
 
+/// The text of [`PendingReason::GivenWay`]. A job's record keeps it until the next pass, also under a new leader.
+pub const GIVEN_WAY_REASON: &str = "lower-priority jobs are being preempted for it";
+
 impl<I: fmt::Display> fmt::Display for PendingReason<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Blocked(why) | Self::Quota(why) | Self::First(why) => f.write_str(why),
             Self::ArrayFull(most) => write!(f, "its array runs at most {most} at once"),
-            Self::GivenWay(_) => f.write_str("lower-priority jobs are being preempted for it"),
+            Self::GivenWay(_) => f.write_str(GIVEN_WAY_REASON),
             Self::Behind(first) => write!(f, "behind {first}: resources are in use or reserved"),
         }
     }

@@ -120,6 +120,7 @@ impl QueueFixture {
             blocked: None,
             array: None,
             home: None,
+            is_given_way: false,
             preemptible: false,
         });
         self.waiting.last_mut().unwrap()

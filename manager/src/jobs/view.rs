@@ -14,9 +14,9 @@ use hoist_proto::{
     },
 };
 use hoist_queue::{
-    Account, AccountUsages, ArrayLimit, JobShape, NewJob, NodeBooking, NodeInventory, NodePlacement, Partition,
-    PassInput, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest, WaitingJob,
-    why_unsatisfiable,
+    Account, AccountUsages, ArrayLimit, GIVEN_WAY_REASON, JobShape, NewJob, NodeBooking, NodeInventory, NodePlacement,
+    Partition, PassInput, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest,
+    WaitingJob, why_unsatisfiable,
 };
 use hoist_scheduler::why_devices_unsatisfiable;
 use hoist_store::Tables;
@@ -396,6 +396,7 @@ impl QueuePassView {
                 blocked,
                 array,
                 home,
+                is_given_way: job.status.reason == GIVEN_WAY_REASON,
                 preemptible: quotas::is_preemptible(&self.specs[self.shapes[shape].partition], &job.spec),
             });
         }

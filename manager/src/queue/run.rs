@@ -242,6 +242,8 @@ fn carry_out(
         }
         give_way::preempt(tx, job, format!("preempted by job {comes}"))?;
     }
+
+    let is_preempting = plan.stays.iter().any(|stay| matches!(stay.reason, PendingReason::GivenWay(_)));
     for stay in &plan.stays {
         let Some(job) = view.job(stay.id) else { continue };
         let cause =
@@ -252,6 +254,12 @@ fn carry_out(
         }
         let reason = stay.reason.to_string();
         let expected = stay.expected.and_then(|at| Timestamp::from_millisecond(i64::try_from(at).ok()?).ok());
+        // A job that waits for others to stop is expected at once in each pass, which also moves the starts of the jobs
+        // behind it. That is not worth a write.
+        let has_drifted = job.status.expected.zip(expected).is_some_and(|(old, new)| {
+            old.max(new) <= view.now || is_preempting && new.duration_since(old).as_mins() == 0
+        });
+        let expected = if has_drifted { job.status.expected } else { expected };
         if job.status.reason != reason || job.status.wait_cause != cause || job.status.expected != expected {
             tx.modify::<Job>(&job.id, |job| {
                 job.status.reason = reason;

@@ -174,6 +174,17 @@ fn no_job_is_preempted_for_room_in_a_quota_that_goes_to_a_job_ahead() {
 }
 
 #[test]
+fn room_goes_to_the_job_for_which_it_was_made() {
+    let mut bench = QueueFixture::new(&[4]);
+    bench.run("other", "bob", 0, 1, Some(2));
+    bench.wait("large", "bob", 4, Some(1)).priority = 2;
+    bench.wait("victim", "ann", 3, Some(1));
+    bench.wait("long", "ann", 2, Some(5)).is_given_way = true;
+
+    assert_eq!(bench.starts(), ["long"]);
+}
+
+#[test]
 fn small_jobs_stop_passing_one_that_has_waited_long_for_its_quota() {
     let mut bench = QueueFixture::new(&[8]).with_quota(2);
     bench.run("old", "ann", 0, 1, Some(2));

@@ -171,16 +171,18 @@ impl RandomLab {
     /// Runs the loops until nothing changes, and checks the quotas after each pass.
     async fn settle(&self) {
         let store = &self.lab.world.store;
-        for _ in 0..50 {
+        let mut last_states = Vec::new();
+        for round in 0..50 {
             let before = store.index();
             pass(store, &self.lab.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default()).await.unwrap();
             self.check_quotas();
+            last_states.extend((round >= 45).then(|| self.lab.text()));
             self.lab.world.run().await;
             if store.index() == before {
                 return;
             }
         }
-        panic!("jobs preempt each other endlessly:\n{}", self.lab.text());
+        panic!("jobs preempt each other endlessly:\n{}", last_states.join("\n"));
     }
 
     fn check_quotas(&self) {
