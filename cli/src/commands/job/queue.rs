@@ -66,7 +66,7 @@ async fn list(cx: &Context, format: Option<&str>) -> CommandResult {
     // Sorted by the expected start, as far as it is known.
     waiting.sort_by_key(|job| {
         let expected = job.status.expected;
-        (expected.is_none(), expected, std::cmp::Reverse(job.spec.priority), job.meta.created, job.number)
+        (expected.is_none(), expected, std::cmp::Reverse(job.spec.priority), waits_since(job), job.number)
     });
     let entry = |job: &Job, row: ListRow| {
         let starts = job.status.expected.map(|at| match whole_seconds(at.duration_since(now)) {
@@ -74,7 +74,7 @@ async fn list(cx: &Context, format: Option<&str>) -> CommandResult {
             span => format!("in {}", unit::format_duration(span)),
         });
         row.set("Wants", describe_resources(job))
-            .set("Waits", unit::format_duration(whole_seconds(now.duration_since(job.meta.created))))
+            .set("Waits", unit::format_duration(whole_seconds(now.duration_since(waits_since(job)))))
             .set("Starts", starts.unwrap_or_default())
     };
     let rows = if format.is_some() {
@@ -85,6 +85,11 @@ async fn list(cx: &Context, format: Option<&str>) -> CommandResult {
     };
     QUEUE_TABLE.print(cx.printer, format, false, false, rows)?;
     Ok(Exit::OK)
+}
+
+/// The time in which a session was stopped does not count as waiting.
+fn waits_since(job: &Job) -> Timestamp {
+    job.spec.begin.filter(|_| job.spec.session.is_some() && job.status.attempts > 0).unwrap_or(job.meta.created)
 }
 
 #[cfg(test)]
