@@ -374,7 +374,9 @@ fn shown_like(tables: &Tables, job: &Job, last: &mut Option<(Arc<JobSpec>, Arc<J
             Some(JobPhase::Epilog) => Some("ending: the epilog is running"),
             _ => (task.status.state < TaskState::Ready).then_some("starting: nodes without its image are fetching it"),
         });
-        job.status.reason = reason.unwrap_or_default().into();
+        let is_on_loan = job.status.standing == hoist_queue::JobStanding::OnLoan;
+        let loan = is_on_loan.then_some("on loan: it gives way to jobs within their quotas");
+        job.status.reason = reason.or(loan).unwrap_or_default().into();
     }
     job
 }

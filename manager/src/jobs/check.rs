@@ -160,8 +160,11 @@ fn give_processors(
         view.why_unsatisfiable(tables, spec, user)?;
         each /= 2;
     }
+
+    // A job for which the rules have no CPUs must not run without a limit instead.
+    let refusal = view.why_never_allowed(tables, spec, user);
     spec.each.nano_cpus = 0;
-    None
+    refusal
 }
 
 /// Moves all device requests to `each`, where the queue counts them.
