@@ -362,6 +362,7 @@ const NON_API_JSON_READERS: &[&str] = &[
     "cli/compose/src/build/",
     "cli/compose/src/compose/providers.rs",
     "cli/compose/src/compose/remote.rs",
+    "cli/cluster/src/gpu/probe/",
     "cli/cluster/src/lab/state.rs",
     "cli/engine/src/manifest/store.rs",
     "cli/base/src/contexts/",

@@ -10,11 +10,10 @@ use super::{output::OutputCapture, variable};
 /// The signals of the queue's `StopCause`, with the words for each. Tools search for Slurm's.
 const CAUSES: [(i32, &str); 4] = [
     (50, "STOPPED DUE TO PREEMPTION"),
-    (REQUEUE, "STOPPED DUE TO JOB REQUEUE"),
+    (51, "STOPPED DUE TO JOB REQUEUE"),
     (TIME_LIMIT, "CANCELLED DUE TO TIME LIMIT"),
     (53, "STOPPED DUE TO NODE FAILURE"),
 ];
-pub const REQUEUE: i32 = 51;
 const TIME_LIMIT: i32 = 52;
 
 /// The files with the number of processes that the kernel has killed for lack of memory, in cgroup v2 and v1.
