@@ -50,6 +50,15 @@ impl Ord for FairShareKey {
     }
 }
 
+/// What counts before the fair share, the most important first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct QueueLevel {
+    is_given_way: bool,
+    partition: i32,
+    rank: i32,
+    aged: i32,
+}
+
 struct UserQueue<'a> {
     account: &'a Account,
     jobs: VecDeque<usize>,
@@ -66,7 +75,7 @@ pub(crate) fn order<I>(input: &PassInput<'_, I>, preemptible: bool) -> Vec<usize
     let PassInput { waiting, usages, now, policy, .. } = *input;
     let weights: Vec<f64> = input.shapes.iter().map(|shape| weight(shape, &input.lab)).collect();
 
-    let mut levels: BTreeMap<Reverse<(bool, i32, i32, i32)>, Vec<usize>> = BTreeMap::new();
+    let mut levels: BTreeMap<Reverse<QueueLevel>, Vec<usize>> = BTreeMap::new();
     for (place, job) in waiting.iter().enumerate().filter(|(_, job)| job.preemptible == preemptible) {
         let partition = input.partition_of(job.shape);
         let aged = aged_priority(job, now, policy);
@@ -76,7 +85,8 @@ pub(crate) fn order<I>(input: &PassInput<'_, I>, preemptible: bool) -> Vec<usize
 
         // Room goes to the job for which it was made. If another one could reserve it, the victims would be backfilled
         // there and preempted again, without end.
-        levels.entry(Reverse((job.is_given_way, partition.priority, rank, aged))).or_default().push(place);
+        let level = QueueLevel { is_given_way: job.is_given_way, partition: partition.priority, rank, aged };
+        levels.entry(Reverse(level)).or_default().push(place);
     }
     let mut ordered = Vec::with_capacity(waiting.len());
     // The usage that was added in this pass, for all priorities.
