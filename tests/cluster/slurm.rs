@@ -75,8 +75,9 @@ fn script_inherits_shell_variables_and_host_programs() {
         run(command.args(["--wait", "--container-image=busybox", "-oout", &path])).ok();
         fs::read_to_string(host.path().join("out")).unwrap()
     };
-    assert_eq!(submit(&["--export=ALL,KEPT=option"]), "0.1 option /tmp ann root\nstep\n");
-    assert_eq!(submit(&["--export=NONE"]), "  /tmp  root\nstep\n");
+    // The directory of submission is mounted in /tmp, so TMPDIR is one beside it.
+    assert_eq!(submit(&["--export=ALL,KEPT=option"]), "0.1 option /tmp/hoist-job ann root\nstep\n");
+    assert_eq!(submit(&["--export=NONE"]), "  /tmp/hoist-job  root\nstep\n");
     // A directory of the machine may hide the place of srun. Nothing is created in it.
     fs::create_dir_all(links.join("local")).unwrap();
     let mount = format!("--container-mounts={}:/usr:ro", links.display());
