@@ -10,7 +10,7 @@ use super::{
     options::AddOptions,
 };
 use crate::{
-    machine::{DaemonProcess, Step},
+    machine::{DaemonProcess, Readiness, Step},
     progress::ProgressLine,
     release::{FileKind, Release},
     replacement::Replacement,
@@ -68,7 +68,10 @@ async fn install(
     let (binary, step) = if let Some(installation) = &installation {
         let replacement = Replacement::plan(machine, installation, &architecture, release, None).await?;
         let binary = replacement.stage(machine, is_manager, line).await?;
-        (binary, Step::Replace { installation, release, packages: replacement.packages()?, unlock_key: None })
+        (
+            binary,
+            Step::Replace { installation, release, packages: replacement.packages()?, readiness: Readiness::Answers },
+        )
     } else {
         let archive = release.manifest.file(FileKind::Archive, &architecture)?;
         let others: Vec<_> = release.manifest.files.iter().filter(|_| is_manager).collect();

@@ -14,7 +14,7 @@ mod survey;
 pub(crate) use error::MachineError;
 pub(crate) use login::{Login, connect_all};
 use session::{Answer, Session};
-pub(crate) use step::{Step, StepError};
+pub(crate) use step::{Readiness, Step, StepError};
 pub(crate) use storage::{StoredRelease, stored_path};
 pub(crate) use survey::{DaemonProcess, Installation, Survey};
 

@@ -20,6 +20,16 @@ pub(crate) enum Step<'a> {
         release: &'a Release,
         /// The paths of the new package and of the earlier one, if a package manager owns the binary.
         packages: Option<(String, String)>,
+        readiness: Readiness<'a>,
+    },
+}
+
+/// When a daemon counts as ready.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Readiness<'a> {
+    Answers,
+    /// It is connected to its leader.
+    InCluster {
         unlock_key: Option<&'a str>,
     },
 }
@@ -47,16 +57,17 @@ impl Machine {
         line: &ProgressLine<'_>,
     ) -> Result<(), StepError> {
         let unlock_key = match &step {
-            Step::Replace { unlock_key, .. } => unlock_key.unwrap_or_default(),
+            Step::Replace { readiness: Readiness::InCluster { unlock_key }, .. } => unlock_key.unwrap_or_default(),
             _ => "",
         };
         let (action, operands) = match step {
             Step::Start => ("start", Vec::new()),
             Step::Restart => ("restart", Vec::new()),
             Step::Install(release) => ("install", vec![stored_path(&release.id(), "")]),
-            Step::Replace { installation, release, packages, .. } => {
+            Step::Replace { installation, release, packages, readiness } => {
+                let action = if matches!(readiness, Readiness::Answers) { "replace" } else { "upgrade" };
                 let paths = [stored_path(&release.id(), ""), installation.binary.clone()];
-                ("replace", paths.into_iter().chain(packages.into_iter().flat_map(<[String; 2]>::from)).collect())
+                (action, paths.into_iter().chain(packages.into_iter().flat_map(<[String; 2]>::from)).collect())
             }
         };
 

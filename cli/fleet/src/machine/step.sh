@@ -6,6 +6,7 @@
 #   step.sh restart TIMEOUT
 #   step.sh install TIMEOUT RELEASE
 #   step.sh replace TIMEOUT RELEASE BINARY [PACKAGE EARLIER_PACKAGE]
+#   step.sh upgrade ...     the same for a node, which is ready only when it is connected to its leader
 #
 # A manager's unlock key is the line on standard input. The outcome is done, failed, restored or broken.
 set -u
@@ -145,7 +146,7 @@ is_ready() {
         return 1
     fi
 
-    [ -z "$needs_cluster" ] || { [ "$membership" = active ] && has_session; }
+    [ "$action" != upgrade ] || { [ "$membership" = active ] && has_session; }
 }
 
 has_session() {
@@ -309,7 +310,6 @@ replace() {
 }
 
 earlier_digest=
-needs_cluster=
 rm -f $state/spawned
 remember_daemon
 set_deadline
@@ -327,8 +327,7 @@ case $action in
         activate || finish failed
         tidy
         ;;
-    replace)
-        [ "$(ask info --format '{{.Swarm.LocalNodeState}}' 2> /dev/null)" = inactive ] || needs_cluster=yes
+    replace | upgrade)
         replace
         ;;
 esac

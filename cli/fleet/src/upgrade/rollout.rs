@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     cluster::{self, Cluster},
-    machine::{Step, StepError},
+    machine::{Readiness, Step, StepError},
     progress::{Progress, ProgressLine},
     release::Release,
 };
@@ -179,7 +179,7 @@ impl Rollout<'_> {
             installation: &pending.installation,
             release: self.release,
             packages: pending.replacement.packages()?,
-            unlock_key: self.options.unlock_key.as_deref().filter(|_| is_manager),
+            readiness: Readiness::InCluster { unlock_key: self.options.unlock_key.as_deref().filter(|_| is_manager) },
         };
         self.cluster.set_restarting(id, Some(self.options.timeout * 2 + STEP_ALLOWANCE)).await?;
 
