@@ -4,6 +4,9 @@
 //! binary supports; once the last manager runs a newer binary, the leader raises the version in the cluster's record.
 //! That is permanent: from then on the log may contain records that an older binary would not understand. Workers may
 //! be as old as the oldest version that the leader supports.
+//!
+//! During `hoist swarm upgrade` the version stays where it is. As whatever an older binary cannot read needs a newer
+//! version, this is the one place that keeps the way back open.
 
 use hoist_proto::{
     protocol::Protocol,
@@ -73,6 +76,16 @@ pub(crate) fn require(tables: &Tables, needed: Protocol, what: &str) -> Result<(
     if tables.protocol() >= needed {
         return Ok(());
     }
+    let refusal = format!(
+        "{what} needs version {needed} of the cluster's protocol, but the cluster uses version {}",
+        tables.protocol()
+    );
+    if let Some(version) = tables.cluster().and_then(|cluster| cluster.unfinished_upgrade()) {
+        return Err(format!(
+            "{refusal}: the upgrade to {version} is not finished; once every node runs it, run \"hoist swarm upgrade --finish\""
+        ));
+    }
+
     let behind = managers(tables).filter(|node| node.description.protocol < needed).map(|node| {
         let name = &node.description.hostname;
         if name.is_empty() { node.id.to_string() } else { name.clone() }
@@ -83,10 +96,7 @@ pub(crate) fn require(tables: &Tables, needed: Protocol, what: &str) -> Result<(
         [one] => format!("manager {one} runs an older version of Hoist"),
         several => format!("managers {} have an older hoist", several.join(", ")),
     };
-    Err(format!(
-        "{what} needs version {needed} of the cluster's protocol, but the cluster uses version {}: {who}",
-        tables.protocol()
-    ))
+    Err(format!("{refusal}: {who}"))
 }
 
 /// Returns the nodes that are voters, or are about to become voters.
@@ -100,18 +110,19 @@ fn common(tables: &Tables, leader: Protocol) -> Protocol {
     managers(tables).map(|node| node.description.protocol).fold(leader, Protocol::min)
 }
 
+/// Returns the version to which the cluster is to be raised now, if there is one.
+fn next_version(tables: &Tables, leader: Protocol) -> Option<Protocol> {
+    let cluster = tables.cluster().filter(|cluster| cluster.unfinished_upgrade().is_none())?;
+    Some(common(tables, leader)).filter(|version| cluster.protocol < *version)
+}
+
 /// Raises the version once every manager supports a higher one; runs until cancelled.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
     let spoken = store.supported_protocol();
     let mut sweep = SweepTimer::new("protocol version loop");
     loop {
-        let due = |tables: &Tables| {
-            tables
-                .cluster()
-                .is_some_and(|cluster| cluster.protocol < common(tables, spoken))
-                .then(|| common(tables, spoken))
-        };
+        let due = |tables: &Tables| next_version(tables, spoken);
         if store.view(due).is_some() {
             let raised = store.update(|tx| {
                 // An older manager may have joined since the check above.

@@ -134,6 +134,7 @@ pub struct MembershipInfo {
     pub manager: bool,
     pub error: String,
     pub managers: Vec<ManagerAddress>,
+    pub has_session: bool,
 }
 
 impl Member {
@@ -246,6 +247,7 @@ impl Member {
                     manager: place.role == Role::Manager,
                     error: expelled.or_else(|| place.remotes.lasting_failure()).unwrap_or(now.error),
                     managers: place.remotes.managers(),
+                    has_session: place.remotes.has_session(),
                 }
             }
         }

@@ -94,6 +94,12 @@ impl Remotes {
         self.state().is_duplicate
     }
 
+    /// Returns whether a leader has accepted this node, and that session has not ended.
+    pub fn has_session(&self) -> bool {
+        let was_accepted = self.record.borrow().is_some();
+        was_accepted && self.state().failure.is_none()
+    }
+
     /// Says why the node has been without a leader for a while, if it has.
     pub fn lasting_failure(&self) -> Option<String> {
         let (_, why) = self.state().failure.clone().filter(|(since, _)| since.elapsed() > REPORTED_AFTER)?;
@@ -121,6 +127,40 @@ impl Remotes {
         {
             tracing::error!(%error, "cannot save what the node knows about its managers");
         }
+    }
+
+    /// Chooses the manager for the next attempt after a failed request, and returns whether to make it at once. That
+    /// says nothing about the node's session, which may be working.
+    pub fn try_another(&self, why: &Status) -> bool {
+        let mut state = self.state();
+        let text = |name: &str| why.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        let hint = text(LEADER_NODE_KEY).and_then(|node| node.parse().ok()).zip(text(LEADER_ADDRESS_KEY));
+        if let Some(reason) = text(EXPELLED) {
+            state.is_duplicate = reason == EXPELLED_DUPLICATE;
+            state.expelled = Some(why.message().to_owned());
+        }
+        if why.code() == Code::Aborted {
+            // This node ended the session itself.
+            return true;
+        }
+        if state.tried == 0
+            && let Some(at) = state.file.managers.iter().position(|manager| manager.address == state.current)
+        {
+            // Try this manager last: if its machine is lost, a connection takes seconds to fail.
+            state.next = at + 1;
+        }
+        state.tried += 1;
+        if hint.is_some() && hint != state.leader {
+            state.leader = hint;
+            return state.tried <= state.file.managers.len() + 1;
+        }
+        state.leader = None;
+        // Try every manager once before pausing.
+        if state.tried <= state.file.managers.len() {
+            return true;
+        }
+        state.tried = 0;
+        false
     }
 
     /// Returns all known managers.
@@ -157,37 +197,12 @@ impl Dispatchers for Remotes {
     }
 
     fn ended(&self, why: &Status) -> bool {
+        let has_next = self.try_another(why);
+
         let mut state = self.state();
-        let text = |name: &str| why.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
-        let hint = text(LEADER_NODE_KEY).and_then(|node| node.parse().ok()).zip(text(LEADER_ADDRESS_KEY));
         let since = state.failure.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         state.failure = Some((since, why.message().to_owned()));
-        if let Some(reason) = text(EXPELLED) {
-            state.is_duplicate = reason == EXPELLED_DUPLICATE;
-            state.expelled = Some(why.message().to_owned());
-        }
-        if why.code() == Code::Aborted {
-            // This node ended the session itself.
-            return true;
-        }
-        if state.tried == 0
-            && let Some(at) = state.file.managers.iter().position(|manager| manager.address == state.current)
-        {
-            // Try this manager last: if its machine is lost, a connection takes seconds to fail.
-            state.next = at + 1;
-        }
-        state.tried += 1;
-        if hint.is_some() && hint != state.leader {
-            state.leader = hint;
-            return state.tried <= state.file.managers.len() + 1;
-        }
-        state.leader = None;
-        // Try every manager once before pausing.
-        if state.tried <= state.file.managers.len() {
-            return true;
-        }
-        state.tried = 0;
-        false
+        has_next
     }
 
     fn heard(&self, news: SessionMessage) {

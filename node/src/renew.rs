@@ -44,7 +44,7 @@ where
         if !again {
             return Err(status);
         }
-        if remotes.ended(&status) {
+        if remotes.try_another(&status) {
             continue;
         }
         if tokio::time::Instant::now() + LEADER_RETRY_DELAY >= until {

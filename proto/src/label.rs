@@ -1,4 +1,4 @@
-//! Labels that identify what a container, network or volume belongs to.
+//! Labels that identify what a container, network or volume belongs to, and those of nodes and of the cluster.
 
 /// The Compose project.
 pub const PROJECT: &str = "com.docker.compose.project";
@@ -49,3 +49,12 @@ pub const REVISION: &str = "hoist.revision";
 pub const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 /// The compose files of a container's project, separated by commas.
 pub const CONFIG_FILES: &str = "com.docker.compose.project.config_files";
+
+/// Of a cluster: the version that `hoist swarm upgrade` is installing. While it exists, the
+/// cluster's protocol stays where it is, so that the earlier release can return.
+pub const UPGRADE: &str = "hoist.upgrade";
+/// Of a node: until when, in seconds since the epoch, it is not declared down, because its daemon
+/// is being restarted.
+pub const RESTARTING_UNTIL: &str = "hoist.restarting-until";
+/// Of a node: the address at which `hoist node add` reached it. Only the client reads it.
+pub const SSH_ADDRESS: &str = "hoist.ssh";

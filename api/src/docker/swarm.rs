@@ -264,6 +264,7 @@ pub fn swarm_info(state: &ApiState) -> SwarmInfo {
     if told.state != "active" {
         return swarm;
     }
+    swarm.has_session = Some(told.has_session);
     let managers = told.managers.into_iter();
     swarm.remote_managers =
         Some(managers.map(|one| RemoteManager { node_id: one.node_id, addr: one.address }).collect());

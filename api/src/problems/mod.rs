@@ -130,7 +130,7 @@ async fn examine_as_any_manager(state: &ApiState, control: &ControlApi, scope: S
 
     let mut findings = Findings::default();
     control.store().view(|tables| {
-        nodes::find(tables, &answers, &mut findings);
+        nodes::find(tables, &answers, now, &mut findings);
         services::find(tables, now, &mut findings);
         jobs::find(tables, now, &mut findings);
         if let Some(automation) = tables.automation() {

@@ -2,7 +2,10 @@
 
 use std::collections::HashSet;
 
-use hoist_proto::spec::{DataPathState, Node, NodeCondition, NodeState, Topic};
+use hoist_proto::{
+    clock::Timestamp,
+    spec::{DataPathState, Node, NodeCondition, NodeState, Topic},
+};
 use hoist_store::Tables;
 
 use super::{
@@ -18,7 +21,7 @@ const MAX_LISTED_PATHS: usize = 10;
 /// A manager that has stopped is down by then, which is a problem of its own.
 const UNREACHABLE_DELAY_SECONDS: u64 = 60;
 
-pub(super) fn find(tables: &Tables, answers: &NodeAnswers, findings: &mut Findings) {
+pub(super) fn find(tables: &Tables, answers: &NodeAnswers, now: Timestamp, findings: &mut Findings) {
     let has_two_ends = answers.values().filter(|answer| answer.is_ok()).count() >= 2;
     if !has_two_ends && tables.nodes().len() > 1 {
         findings.undecided.insert(DATA_PATH_KEY.to_owned());
@@ -26,7 +29,7 @@ pub(super) fn find(tables: &Tables, answers: &NodeAnswers, findings: &mut Findin
 
     let mut broken = Vec::new();
     for node in tables.nodes().iter() {
-        find_in_record(node, findings);
+        find_in_record(node, now, findings);
         match answers.get(&node.id).map(|answer| &**answer) {
             Some(Ok(report)) => {
                 find_in_report(tables, node, report, findings);
@@ -47,7 +50,7 @@ pub(super) fn find(tables: &Tables, answers: &NodeAnswers, findings: &mut Findin
     }
 }
 
-fn find_in_record(node: &Node, findings: &mut Findings) {
+fn find_in_record(node: &Node, now: Timestamp, findings: &mut Findings) {
     let id = &node.id;
     let name = node.display_name();
     let subject = format!("node {name}");
@@ -62,6 +65,10 @@ fn find_in_record(node: &Node, findings: &mut Findings) {
         }
         NodeState::Unknown | NodeState::Disconnected => {
             findings.undecided.extend([format!("node/{id}"), format!("manager/{id}"), DATA_PATH_KEY.to_owned()]);
+        }
+        // If it does not come back, the leader declares it down.
+        NodeState::Ready if node.status.late && node.is_restarting(now) => {
+            findings.undecided.insert(format!("manager/{id}"));
         }
         NodeState::Ready if node.raft.as_ref().is_some_and(|raft| !raft.reachable) => {
             findings

@@ -236,6 +236,8 @@ fn node_description(description: &NodeDescription) -> node_dto::NodeDescription 
         },
         engine: node_dto::EngineDescription {
             engine_version: description.engine_version.clone(),
+            git_commit: description.engine_commit.clone(),
+            build_time: description.engine_commit_time.clone(),
             labels: description.engine_labels.clone(),
         },
         protocol: description.protocol.number(),

@@ -11,6 +11,7 @@ mod holders;
 pub(crate) mod orphans;
 mod probe;
 mod registration;
+mod restarts;
 mod router;
 mod session;
 mod session_message;

@@ -196,15 +196,17 @@ impl CommitRouterState {
                 }
             } else if event.of::<Cluster>().is_some() {
                 all_sessions = true;
-            } else if event.of::<Service>().is_some() {
-                // The first service on the routing mesh brings its network to every node, and the last one takes it
-                // away.
-                let meshed = topology::is_meshed(tables);
-                all_own |= std::mem::replace(&mut self.meshed, meshed) != meshed;
-            } else {
+            } else if event.of::<Service>().is_none() {
                 all_own |= has_users(event);
             }
         }
+
+        // The first user of the routing mesh brings its network to every node, and the last one takes it away.
+        if events().any(|event| event.of::<Service>().is_some() || event.of::<Node>().is_some()) {
+            let meshed = topology::is_meshed(tables);
+            all_own |= std::mem::replace(&mut self.meshed, meshed) != meshed;
+        }
+
         if all_sessions {
             self.tell_all(|news| news.session = true);
         }

@@ -17,6 +17,7 @@ use tonic::Status;
 use super::{
     CallerPolicy, Dispatcher, SMALL_CLUSTER_HEARTBEAT, probe,
     registration::{NodeRegistration, expel, set_down},
+    restarts::AwaitedRestarts,
     unavailable,
 };
 use crate::protocol_version::{self, SupportedProtocols};
@@ -272,11 +273,13 @@ impl Dispatcher {
         let mut silent_are_late = Some(Instant::now() + self.late_after() * 2);
         let mut graced = false;
         let mut probes: JoinSet<(NodeId, bool)> = JoinSet::new();
+        let mut restarts = AwaitedRestarts::default();
         loop {
             self.mark_returned().await?;
             self.record_proxy_ports().await?;
             let next = self.sessions().values().map(|s| s.late.map_or(s.deadline, |late| late.min(s.deadline))).min();
-            let waits = [next, managers_look, first_look, silent_are_late, (!graced).then_some(started)];
+            let waits =
+                [next, managers_look, first_look, silent_are_late, (!graced).then_some(started), restarts.next_check()];
             let next = waits.into_iter().flatten().min();
             let timer = async {
                 match next {
@@ -294,7 +297,7 @@ impl Dispatcher {
                 () = self.inner.changed.notified() => continue,
                 Some(probed) = probes.join_next(), if !probes.is_empty() => {
                     if let Ok((node, false)) = probed
-                        && !self.give_up(&node).await?
+                        && !self.give_up(&node, &mut restarts).await?
                         && !graced
                     {
                         // After a leader change, the other nodes reconnect one after the other.
@@ -332,8 +335,26 @@ impl Dispatcher {
             }
             self.probe(&late, &mut probes);
             self.mark(late, |node, _| node.status.late = true).await?;
-            self.mark(down, |node, now| set_down(node, now, "the node has not sent a heartbeat for too long")).await?;
+            self.mark_down(down, "the node has not sent a heartbeat for too long", &mut restarts).await?;
+            self.end_overdue_restarts(&mut restarts).await?;
         }
+    }
+
+    /// Marks silent nodes as down. Those that are being restarted are only late: they keep their tasks, and get
+    /// requests only for services that no other node runs.
+    async fn mark_down(&self, nodes: Vec<NodeId>, why: &str, restarts: &mut AwaitedRestarts) -> Result<(), StoreError> {
+        let (restarting, down) = nodes.into_iter().partition(|node| restarts.awaits(&self.inner.store, node));
+
+        self.mark(restarting, |node, _| node.status.late |= node.status.state != NodeState::Down).await?;
+        self.mark(down, |node, now| set_down(node, now, why)).await
+    }
+
+    /// Marks the nodes as down that have not come back from their restart in time.
+    async fn end_overdue_restarts(&self, restarts: &mut AwaitedRestarts) -> Result<(), StoreError> {
+        let has_session = |node: &NodeId| self.sessions().values().any(|session| session.node == *node);
+        let overdue = restarts.take_overdue(&self.inner.store, has_session);
+
+        self.mark(overdue, |node, now| set_down(node, now, "the node has not come back from its restart")).await
     }
 
     async fn mark_silent_as_late(&self) -> Result<(), StoreError> {
@@ -392,7 +413,7 @@ impl Dispatcher {
     /// A manager that has not made contact since the election does not get the full grace period. The other nodes may
     /// still be looking for the new leader, and the votes that the leader has just received show that it can reach the
     /// managers.
-    async fn give_up(&self, node: &NodeId) -> Result<bool, StoreError> {
+    async fn give_up(&self, node: &NodeId, restarts: &mut AwaitedRestarts) -> Result<bool, StoreError> {
         let is_there = |node: &Node| node.status.state != NodeState::Down;
         if !self.inner.store.view(|tables| tables.get::<Node>(node).is_some_and(|node| is_there(node))) {
             return Ok(true);
@@ -417,7 +438,7 @@ impl Dispatcher {
                 other
             });
         }
-        self.mark(vec![node.clone()], |node, now| set_down(node, now, "the node's machine does not answer")).await?;
+        self.mark_down(vec![node.clone()], "the node's machine does not answer", restarts).await?;
         Ok(true)
     }
 

@@ -11,8 +11,8 @@ use hoist_proto::{
     id::{AttachmentId, NetworkId, NodeId, ServiceId, TaskId},
     label,
     spec::{
-        Attachment, ClusterNetwork, NetworkAddresses, NetworkMember, Node, NodeState, Service, Task, TaskSpec,
-        TaskState, VirtualService,
+        Attachment, Availability, ClusterNetwork, NetworkAddresses, NetworkMember, Node, NodeState, Service, Task,
+        TaskSpec, TaskState, VirtualService,
     },
     wire::{AssignmentChange, assignment_change},
 };
@@ -25,6 +25,8 @@ use crate::{networks::mesh, tasks::holds_addresses};
 const NODE_MEMBER_PREFIX: &str = "node-";
 /// The prefix of the ids of manually attached containers.
 const ATTACHMENT_MEMBER_PREFIX: &str = "attachment-";
+/// A larger cluster does not set up the routing mesh for a paused node, as every node would be told of every other.
+const MAX_NODES_FOR_TUNNEL_TESTS: usize = 250;
 
 /// An agent's networks as they were last sent.
 #[derive(Debug, Default)]
@@ -137,10 +139,16 @@ pub(super) fn stale<'a>(
     all
 }
 
-/// Whether any service is on the routing mesh.
+/// Whether the nodes are on the routing mesh: a service uses it, or a node is paused. A new node is paused until its
+/// tunnels have been tested, and without tasks it has no other tunnel.
 pub(super) fn is_meshed(tables: &Tables) -> bool {
-    mesh::network(tables)
-        .is_some_and(|network| tables.services().by(RecordIndex::Network, network.id.as_str()).next().is_some())
+    let Some(network) = mesh::network(tables) else { return false };
+    if tables.services().by(RecordIndex::Network, network.id.as_str()).next().is_some() {
+        return true;
+    }
+
+    (2..=MAX_NODES_FOR_TUNNEL_TESTS).contains(&tables.nodes().len())
+        && tables.nodes().iter().any(|node| node.spec.availability == Availability::Pause)
 }
 
 impl SentTopology {
@@ -318,7 +326,7 @@ fn service_item(service: &VirtualService) -> assignment_change::Item {
 pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> BTreeSet<NetworkId> {
     let tasks = tables.tasks_on(node).filter(|task| holds_addresses(task) && task.status.state >= TaskState::Assigned);
     let own = tasks.flat_map(|task| task.addresses.iter().map(|given| given.network.clone()));
-    // Every node is on the routing mesh as soon as a service uses it.
+    // Every node is on the routing mesh as soon as anything needs it.
     let mesh = mesh::network(tables).filter(|_| is_meshed(tables)).map(|network| network.id.clone());
     let by_hand =
         tables.attachments().by(RecordIndex::Node, node.as_str()).map(|attachment| attachment.network.clone());

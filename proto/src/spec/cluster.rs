@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     id::{ClusterId, ConfigId, NetworkId, NodeId, SecretId, VolumeId},
+    label,
     protocol::Protocol,
 };
 
@@ -63,6 +64,12 @@ impl Node {
         let bare = text.parse().ok();
         bare.or_else(|| text.parse::<std::net::SocketAddr>().ok().map(|socket| socket.ip()))
     }
+
+    /// Returns whether the node's daemon was announced to restart, and may still be silent for that reason.
+    pub fn is_restarting(&self, now: Timestamp) -> bool {
+        let until = self.spec.labels.get(label::RESTARTING_UNTIL).and_then(|seconds| seconds.parse::<i64>().ok());
+        until.is_some_and(|until| now.as_second() < until)
+    }
 }
 
 /// A manager's membership in raft.
@@ -110,6 +117,11 @@ pub struct NodeDescription {
     pub nano_cpus: u64,
     pub memory: u64,
     pub engine_version: String,
+    /// The commit of the node's binary, and its time. Older agents do not report them, and older managers drop them.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub engine_commit: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub engine_commit_time: String,
     pub engine_labels: BTreeMap<String, String>,
     /// Counted generic resources by kind.
     pub generic_resources: BTreeMap<String, u64>,
@@ -351,6 +363,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Returns the version of an upgrade that is not finished. A machine that has left its cluster has none, as no
+    /// command could finish it there.
+    pub fn unfinished_upgrade(&self) -> Option<&str> {
+        self.pki.as_ref().and(self.spec.labels.get(label::UPGRADE)).map(String::as_str)
+    }
+
     pub fn generation(&self) -> u64 {
         self.generations.last().copied().unwrap_or_default()
     }

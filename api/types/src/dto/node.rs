@@ -67,6 +67,11 @@ pub struct NodeResources {
 #[serde(default, rename_all = "PascalCase")]
 pub struct EngineDescription {
     pub engine_version: String,
+    /// Only in Hoist: the commit of the node's binary, and that commit's time, as in `GET /version`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub git_commit: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub build_time: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }

@@ -185,6 +185,9 @@ pub struct SwarmInfo {
     /// Hoist's addition: the end of this manager's log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<RaftLogEnd>,
+    /// Hoist's addition: whether this node has a session with the leader. Older daemons do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_session: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,7 @@
 //! `hoist node ls`
 
+use std::collections::BTreeSet;
+
 use hoist_args::node::LsArgs;
 use hoist_cli_base::{
     CommandResult, Context, Exit,
@@ -8,6 +10,7 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::node::Node;
 use hoist_docker::dto::system::SwarmInfo;
+use hoist_proto::label;
 
 const NODE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
@@ -18,12 +21,16 @@ const NODE_LIST: ListLayout<'_> = ListLayout {
         ("Availability", "AVAILABILITY"),
         ("ManagerStatus", "MANAGER STATUS"),
         ("EngineVersion", "ENGINE VERSION"),
+        ("GitCommit", "COMMIT"),
+        ("BuildTime", "COMMIT DATE"),
         ("TLSStatus", "TLS STATUS"),
     ],
     columns: "{{.ID}} {{if .Self}}*{{else}} {{end}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
     quiet: "{{.ID}}",
     may_drop: &["EngineVersion", "ID"],
 };
+
+const COLUMNS_WITH_COMMIT: &str = "{{.ID}} {{if .Self}}*{{else}} {{end}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}\t{{.GitCommit}}\t{{.BuildTime}}";
 
 /// Lists nodes.
 #[hoist_toolbox::boxed(local)]
@@ -32,14 +39,30 @@ pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
     let swarm = cx.client.info().await?.swarm;
     nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
 
+    let is_table = !args.quiet && args.format.format.is_none();
+
     // During an upgrade, a narrow terminal shows the versions rather than the ids.
     let mut layout = NODE_LIST;
     if nodes.iter().any(|node| node.description.engine.engine_version != env!("CARGO_PKG_VERSION")) {
         layout.may_drop = &["ID", "EngineVersion"];
     }
 
+    // Builds of one version can only be told apart by their commits.
+    let commits: BTreeSet<&str> = nodes.iter().map(|node| node.description.engine.git_commit.as_str()).collect();
+    if commits.len() > 1 {
+        layout.columns = COLUMNS_WITH_COMMIT;
+        layout.may_drop = &["ID", "BuildTime", "GitCommit", "EngineVersion"];
+    }
+
+    let labels = swarm.cluster.as_ref().and_then(|cluster| cluster.spec.labels.as_ref());
+    if let Some(version) = labels.and_then(|labels| labels.get(label::UPGRADE)).filter(|_| is_table) {
+        cx.printer.warn(format!(
+            "the upgrade to {version} is not finished; once every node runs it, run \"hoist swarm upgrade --finish\""
+        ));
+    }
+
     let troubled = nodes.iter().filter(|node| node.status.state == "ready" && !node.status.message.is_empty());
-    for node in troubled.filter(|_| !args.quiet && args.format.format.is_none()) {
+    for node in troubled.filter(|_| is_table) {
         cx.printer.warn(format!("node {}: {}", node.description.hostname, node.status.message));
     }
 
@@ -67,7 +90,9 @@ fn row(node: Node, swarm: &SwarmInfo) -> ListRow {
     };
     ListRow::new()
         .set("Availability", capitalize(&node.spec.availability))
+        .set("BuildTime", node.description.engine.build_time)
         .set("EngineVersion", node.description.engine.engine_version)
+        .set("GitCommit", node.description.engine.git_commit)
         .set("Hostname", node.description.hostname)
         .set("ID", node.id.as_str())
         .set("ManagerStatus", manager)
