@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(19);
+    pub const NEWEST: Self = Self(20);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -72,6 +72,9 @@ impl Protocol {
     /// The first version with the timeline, authors and compose files in revisions, and channels for Discord, Teams and
     /// SMTP. Nodes with an older version keep neither a journal nor the logs of replaced containers.
     pub const TIMELINE: Self = Self(19);
+    /// The first version in which a snapshot of a directory can be sent with a job, and files can be copied out of jobs.
+    /// Nodes with an older version do not run such jobs.
+    pub const SENT_CODE: Self = Self(20);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -130,7 +133,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 19"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 20"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

@@ -19,6 +19,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-proto", &[]),
     (TIMELINE_CRATE, &["hoist-proto"]),
     ("hoist-journal", &["hoist-proto"]),
+    ("hoist-code", &[]),
     ("hoist-oci", &["hoist-proto"]),
     ("hoist-compose", &["hoist-proto"]),
     ("hoist-convert", &["hoist-proto", "hoist-compose"]),
@@ -40,6 +41,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "hoist-engine",
         &[
+            "hoist-code",
             "hoist-proto",
             "hoist-runtime",
             "hoist-image",
@@ -81,6 +83,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "hoist-api",
         &[
+            "hoist-code",
             "hoist-journal",
             "hoist-docker",
             "hoist-backup",
@@ -155,9 +158,15 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "hoist-cli-fleet",
+        &["hoist-args", "hoist-cli-base", "hoist-cli-cluster", "hoist-cli-engine", "hoist-docker", "hoist-proto"],
+    ),
+    (
         "hoist-cli",
         &[
+            "hoist-cli-fleet",
             "hoist-apptainer",
+            "hoist-code",
             "hoist-args",
             "hoist-cli-base",
             "hoist-cli-engine",

@@ -13,7 +13,12 @@ use crate::model::{CopyOptions, CopyOwner, PathStat};
 use crate::rootfs::resolve_user;
 
 impl EngineInner {
-    async fn open_files(&self, handle: &ContainerHandle, name: &str, access: FileAccess<'_>) -> Result<ContainerRoot> {
+    pub(crate) async fn open_files(
+        &self,
+        handle: &ContainerHandle,
+        name: &str,
+        access: FileAccess<'_>,
+    ) -> Result<ContainerRoot> {
         let running = || {
             let pid = handle.cell().state.pid;
             pid.map(|pid| ContainerRoot::of_process(name, pid))

@@ -28,6 +28,7 @@ mod files;
 mod incidents;
 mod inner;
 mod io;
+mod job_files;
 mod job_signals;
 mod lifecycle;
 mod links;

@@ -4,7 +4,7 @@ use axum::http::Method;
 use hoist_timeline::EntryKind;
 
 /// The beginnings of routes that change nothing that lasts, or that only nodes use. `run` records itself.
-const UNRECORDED_ROUTES: [&str; 18] = [
+const UNRECORDED_ROUTES: [&str; 19] = [
     "auth",
     "build",
     "exec/{id}",
@@ -17,6 +17,7 @@ const UNRECORDED_ROUTES: [&str; 18] = [
     "paths",
     "plugins",
     "queue/check",
+    "queue/code",
     "run",
     "session",
     "timeline",

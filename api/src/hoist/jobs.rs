@@ -50,21 +50,23 @@ pub async fn submit(
     Ok((StatusCode::CREATED, Json(submitted)))
 }
 
-/// Returns the wait for the copies of a job's image, for when the job is stored.
+/// Returns the wait for the copies of a job's image and snapshot, for when the job is stored.
 pub(super) fn image_copies(state: &ApiState, spec: &JobSpec) -> impl Future<Output = ()> + use<> {
     let control = state.member.control();
-    let name = spec.container.image.clone();
-    let image = spec.image.clone();
+    let mut images = vec![(spec.container.image.clone(), spec.image.clone())];
+    images.extend(spec.code.as_ref().map(|code| (code.snapshot.name.clone(), code.image.clone())));
 
     async move {
         if let Some(control) = control {
             // The queue's users cannot remedy a shortage; notifications report it to the administrators.
-            control.wait_for_image_copies(&name, image.as_ref()).await;
+            for (name, image) in images {
+                control.wait_for_image_copies(&name, image.as_ref()).await;
+            }
         }
     }
 }
 
-/// Adds the information that the job's nodes need to pull its image.
+/// Adds the information that the job's nodes need to pull its image and its snapshot.
 pub(super) async fn with_image(
     state: &ApiState,
     peer: &ClientIdentity,
@@ -78,6 +80,13 @@ pub(super) async fn with_image(
     // A few digits could be those of another user's private image.
     spec.image = spec.image.take().filter(|image| !peer.is_unprivileged() || !is_guess(image));
     spec.registry_auth = auth::raw_registry_auth(headers)?;
+
+    if let Some(code) = &mut spec.code {
+        let name = &code.snapshot.name;
+        let found = state.member.resolve_task_image(name, None).await;
+        let missing = || ApiError::conflict(format!("no manager has the snapshot {name}; submit the job again"));
+        code.image = Some(found.ok_or_else(missing)?);
+    }
     Ok(())
 }
 

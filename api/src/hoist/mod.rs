@@ -14,6 +14,7 @@
 //! - [`node_call`]: asks any node. `data_calls`: the requests about its data.
 //! - [`node_reports`]: the condition and the load of a node. [`node_users`]: its user database.
 //! - [`notifications`]: the channels to which problems are sent.
+//! - [`node_tunnels`]: tests the tunnels between a node and the others.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
 //! - [`sessions`]: interactive sessions. [`node_sessions`]: their activity and files on a node, for which [`input_meter`]
 //!   counts what clients send.
@@ -38,6 +39,7 @@ pub mod exec;
 pub mod image_copies;
 pub mod input_meter;
 pub mod job_attendance;
+pub mod job_code;
 pub mod job_control;
 pub mod job_images;
 pub mod jobs;
@@ -47,6 +49,7 @@ pub mod node_call;
 pub mod node_health;
 pub mod node_reports;
 pub mod node_sessions;
+pub mod node_tunnels;
 pub mod node_usage;
 pub mod node_users;
 pub mod nodes;

@@ -23,6 +23,8 @@ const HANDSHAKE_PATHS: [&str; 2] = ["/_ping", "/version"];
 
 const SIGNAL_PATH: &str = "/hoist/v1/containers/{id}/signal";
 
+const RESULTS_PATH: &str = "/hoist/v1/containers/{id}/results";
+
 /// The beginnings of the routes that commands inside a job may use.
 const JOB_PATHS: [&str; 5] =
     ["/hoist/v1/jobs", "/hoist/v1/queue", "/hoist/v1/usage", "/containers/{id}/kill", SIGNAL_PATH];
@@ -99,7 +101,9 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
         request = whole;
         let enters = named == ContainerLocator::InBody
             || ["attach", "connect", "kill", "resize"].iter().any(|verb| path.ends_with(verb));
-        let Some(container) = container.filter(|container| control.may_use(&caller, container, enters)) else {
+        // Files are read with the rights of the job's user, which not even the queue's admins have.
+        let acts_as_owner = enters || path == RESULTS_PATH;
+        let Some(container) = container.filter(|container| control.may_use(&caller, container, acts_as_owner)) else {
             return Err(ApiError::not_found("none of your jobs has such a container"));
         };
         if path == SIGNAL_PATH && !control.may_signal(&caller, &container) {

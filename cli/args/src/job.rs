@@ -32,6 +32,8 @@ pub enum JobCommand {
     Attach(JobTaskArgs),
     /// Run a command in a running job
     Exec(JobExecArgs),
+    /// Copy files out of a running or finished job
+    Cp(JobCpArgs),
     /// Show the processes of a job
     Top(JobTaskArgs),
     /// Forward local ports to ports of a job until it ends
@@ -83,6 +85,7 @@ pub enum JobCommand {
     override_usage = "hoist job run [OPTIONS] IMAGE [COMMAND] [ARG...]",
     after_help = "Examples:
   hoist job run --gpus 1 trainer python train.py
+  hoist job run --send . --fetch out trainer make        send this directory, and bring out back
   hoist job run -it --gpus 1 --time 2h trainer bash      a shell with a GPU, as soon as one is free
   hoist job run --service train                          a service of the compose file"
 )]
@@ -98,6 +101,7 @@ pub struct JobRunArgs {
     after_help = "Examples:
   hoist job submit --gpus 2 --time 4h trainer python train.py
   hoist job submit --array 1-20%4 --gpus 1 trainer sh -c 'python train.py --seed $HOIST_ARRAY_INDEX'
+  hoist job submit --array 1-50 --send . trainer python sweep.py
   hoist job submit --tasks 4 --gpus 8 trainer torchrun train.py
   hoist job submit --script train.sh                     with lines such as #HOIST --image trainer"
 )]
@@ -236,6 +240,12 @@ pub struct JobFlags {
     /// Recipient of the mail [default: your user name]
     #[arg(long, value_name = "ADDRESS")]
     pub mail_user: Option<String>,
+    /// Send a snapshot of a directory, without ignored files; each task starts in a copy of it [default target: /code]
+    #[arg(long, value_name = "DIR[:TARGET]", value_hint = clap::ValueHint::DirPath)]
+    pub send: Option<String>,
+    /// With job run: copy this relative path from the job to the same path here when it ends, even after a failure
+    #[arg(long, value_name = "PATH")]
+    pub fetch: Vec<PathBuf>,
     /// Run this script; lines at its top that begin with #HOIST or #SBATCH set flags
     #[arg(long, value_name = "FILE")]
     pub script: Option<PathBuf>,
@@ -348,6 +358,25 @@ pub struct JobExecArgs {
     /// Job, command, arguments
     #[arg(value_name = "JOB", required = true, trailing_var_arg = true)]
     pub words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  hoist job cp 12:out ./results
+  hoist job cp --rank 1 12_3:/var/log/train.log .")]
+pub struct JobCpArgs {
+    /// Task of the job; the first is 0
+    #[arg(long, value_name = "RANK", default_value = "0")]
+    pub rank: u32,
+    /// Print what was copied as JSON
+    #[arg(long, value_name = "FORMAT", value_parser = ["json"])]
+    pub format: Option<String>,
+    /// File or directory; a relative path begins at the job's working directory, and DIR/. means only the contents
+    #[arg(value_name = "JOB:PATH")]
+    pub source: String,
+    /// New name on this machine, or a directory to copy into
+    #[arg(value_name = "PATH")]
+    pub destination: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -60,7 +60,7 @@ each_over! {
         rank_variables,
         preemptible, all_memory, scratch, min_scratch,
         retries, after, begin, deadline, hold, array, cron, zone, no_overlap, catch_up, for_user, mail_type, mail_user, script, image, service,
-        file,
+        file, send, fetch,
     }
     ProcessFlags {
         attach, entrypoint, env, env_files, init, interactive, tty, as_me, user, group_add, workdir, help,

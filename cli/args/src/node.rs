@@ -1,6 +1,8 @@
 //! Commands for nodes.
 
-use clap::{Args, Subcommand};
+use std::{fmt, path::PathBuf};
+
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::{ListFormat, service::TaskListFlags};
 
@@ -8,6 +10,8 @@ use super::{ListFormat, service::TaskListFlags};
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub enum NodeCommand {
+    /// Install Hoist on machines over SSH, and add them to the cluster
+    Add(AddArgs),
     /// Demote managers to workers
     Demote(NodeNamesArgs),
     /// Show details of nodes
@@ -24,6 +28,60 @@ pub enum NodeCommand {
     Rm(RmArgs),
     /// Change the availability, role or labels of a node
     Update(UpdateArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  hoist node add --init prod ssh://admin@m1\n  hoist -c prod node add --label room=a ssh://admin@g1 ssh://admin@g2"
+)]
+pub struct AddArgs {
+    /// Address or interface to advertise to other nodes [default: the address that reaches the manager]
+    #[arg(long, value_name = "ADDRESS")]
+    pub advertise_addr: Option<String>,
+    /// Settings to install as /etc/hoist/daemon.json
+    #[arg(long, value_name = "FILE")]
+    pub daemon_json: Option<PathBuf>,
+    /// Check the machines and print the plan, without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub format: ListFormat,
+    /// Directory with the release to install [default: the cluster's release, or else this binary]
+    #[arg(long, value_name = "DIR")]
+    pub from: Option<PathBuf>,
+    /// Create a cluster with this machine as its first manager, and a context of this name
+    #[arg(long, value_name = "NAME")]
+    pub init: Option<String>,
+    /// Label of the new nodes
+    #[arg(long = "label", value_name = "KEY[=VALUE]")]
+    pub labels: Vec<String>,
+    /// Role of the new nodes [default: worker]
+    #[arg(long, value_enum)]
+    pub role: Option<NodeRole>,
+    /// Read sudo's password from the first line of standard input
+    #[arg(long)]
+    pub sudo_password_stdin: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Machines, as ssh://[USER@]HOST[:PORT]
+    #[arg(value_name = "ADDRESS", required = true)]
+    pub addresses: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum NodeRole {
+    Worker,
+    Manager,
+}
+
+impl fmt::Display for NodeRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Worker => "worker",
+            Self::Manager => "manager",
+        })
+    }
 }
 
 #[derive(Debug, Args)]

@@ -1,8 +1,10 @@
 //! Commands for the cluster as a whole.
 
-use std::path::PathBuf;
+use std::{num::NonZeroUsize, path::PathBuf};
 
 use clap::{Args, Subcommand};
+
+use super::ListFormat;
 
 // `hoist swarm …`
 #[derive(Debug, Subcommand)]
@@ -31,6 +33,8 @@ pub enum SwarmCommand {
     UnlockKey(UnlockKeyArgs),
     /// Change the settings of the cluster
     Update(UpdateArgs),
+    /// Install a release on all nodes over SSH, while containers keep running
+    Upgrade(UpgradeArgs),
 }
 
 // `hoist swarm snapshot …`
@@ -223,4 +227,43 @@ pub struct CaArgs {
     /// Replace the root CA with a new one, or with --ca-cert and --ca-key
     #[arg(long)]
     pub rotate: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  hoist -c prod swarm upgrade --from ./release\n  hoist -c prod swarm upgrade --finish"
+)]
+pub struct UpgradeArgs {
+    /// Check the nodes and print the plan, without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Raise the cluster's protocol after an upgrade; it cannot go back afterwards
+    #[arg(long, conflicts_with_all = ["from", "parallel", "previous", "ssh", "sudo_password_stdin", "timeout", "unlock_key_stdin"])]
+    pub finish: bool,
+    #[command(flatten)]
+    pub format: ListFormat,
+    /// Directory with the release to install, or with the earlier one to go back to
+    #[arg(long, value_name = "DIR", required_unless_present = "finish")]
+    pub from: Option<PathBuf>,
+    /// Number of workers to restart at once, after the first one
+    #[arg(long, value_name = "N", default_value = "4")]
+    pub parallel: NonZeroUsize,
+    /// Directory with the installed release, for nodes whose .deb or .rpm is not stored
+    #[arg(long, value_name = "DIR")]
+    pub previous: Option<PathBuf>,
+    /// SSH address of a node that "hoist node add" has not added
+    #[arg(long, value_name = "NODE=ADDRESS")]
+    pub ssh: Vec<String>,
+    /// Read sudo's password from the first line of standard input
+    #[arg(long)]
+    pub sudo_password_stdin: bool,
+    /// Time after which a node that is not ready gets its earlier release back
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
+    pub timeout: String,
+    /// Read the managers' unlock key from the next line of standard input
+    #[arg(long)]
+    pub unlock_key_stdin: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
 }

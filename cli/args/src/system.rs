@@ -27,7 +27,11 @@ pub enum SystemCommand {
     Prune(PruneArgs),
     /// Connect standard input and output to the daemon's socket
     #[command(hide = true)]
-    DialStdio,
+    DialStdio {
+        /// Select the socket as the commands for the job queue do
+        #[arg(long)]
+        queue: bool,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -76,6 +76,7 @@ pub fn is_for_queue(command: &Command) -> bool {
             | C::Sshare(_)
             | C::Seff(_)
             | C::Scontrol(_)
+            | C::System { command: SystemCommand::DialStdio { queue: true } }
     )
 }
 
@@ -301,6 +302,7 @@ async fn on_swarm(cx: &Context, command: SwarmCommand) -> CommandResult {
         C::Unlock => swarm::unlock::run(cx).await,
         C::UnlockKey(args) => swarm::unlock::show(cx, args).await,
         C::Update(args) => swarm::update::run(cx, args).await,
+        C::Upgrade(args) => hoist_cli_fleet::upgrade::run(cx, args).await,
     }
 }
 
@@ -308,6 +310,7 @@ async fn on_swarm(cx: &Context, command: SwarmCommand) -> CommandResult {
 async fn on_node(cx: &Context, command: NodeCommand) -> CommandResult {
     use NodeCommand as C;
     match command {
+        C::Add(args) => hoist_cli_fleet::add::run(cx, args).await,
         C::Demote(args) => node::role::run(cx, args, "worker").await,
         C::Inspect(args) => node::inspect::run(cx, args).await,
         C::Ls(args) => node::ls::run(cx, args).await,
@@ -340,7 +343,7 @@ async fn on_system(cx: &Context, command: SystemCommand) -> CommandResult {
         C::Events(args) => system::events::run(cx, args).await,
         C::Info(args) => system::info::run(cx, args).await,
         C::Prune(args) => system::prune::run(cx, args).await,
-        C::DialStdio => system::dial_stdio::run(cx).await,
+        C::DialStdio { .. } => system::dial_stdio::run(cx).await,
     }
 }
 

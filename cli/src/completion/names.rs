@@ -41,6 +41,8 @@ pub enum CandidateKind {
     RouteHosts,
     /// `CONTAINER:` for `cp`, which also takes paths.
     ContainerPaths,
+    /// `JOB:` for `job cp`.
+    JobPaths,
     /// All objects that `inspect` can show.
     Objects,
 }
@@ -65,6 +67,7 @@ impl CandidateKind {
             ("SERVICE", _) => Self::Services,
             ("HOST", _) if first == "route" => Self::RouteHosts,
             ("JOB", _) => Self::Jobs,
+            ("JOB:PATH", _) => Self::JobPaths,
             ("SESSION", _) if verb != "create" => Self::Sessions,
             ("SRC" | "DEST", _) if commands == ["cp"] || commands == ["container", "cp"] => Self::ContainerPaths,
             ("PROJECT", _) => Self::Projects,
@@ -91,6 +94,9 @@ pub fn all(kind: CandidateKind, client: &Client, config_dir: &Path) -> Option<Na
         }
         _ => {}
     }
+
+    let is_for_queue = matches!(kind, CandidateKind::Jobs | CandidateKind::JobPaths | CandidateKind::Sessions);
+    let client = &if is_for_queue { client.clone().for_queue() } else { client.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async { tokio::time::timeout(DAEMON_TIMEOUT, ask(kind, client)).await.ok() })
 }
@@ -105,10 +111,11 @@ async fn ask(kind: CandidateKind, client: &Client) -> NameCandidates {
         CandidateKind::ContainerPaths => {
             containers(client, |_| true).await.into_iter().map(|(name, about)| (name + ":", about)).collect()
         }
-        CandidateKind::Jobs => {
+        CandidateKind::Jobs | CandidateKind::JobPaths => {
+            let ending = if kind == CandidateKind::JobPaths { ":" } else { "" };
             let jobs: Vec<Job> = client.get("/hoist/v1/jobs").read().await.unwrap_or_default();
             let mut numbers: NameCandidates =
-                jobs.iter().map(|job| (job.number.to_string(), one_line(&job.spec.name))).collect();
+                jobs.iter().map(|job| (format!("{}{ending}", job.number), one_line(&job.spec.name))).collect();
             numbers.dedup();
             numbers
         }

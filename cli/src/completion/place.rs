@@ -211,6 +211,8 @@ mod tests {
             ("rm -f web ", CompletionTarget::Names(CandidateKind::Containers)),
             ("exec -it ", CompletionTarget::Names(CandidateKind::Running)),
             ("job cancel ", CompletionTarget::Names(CandidateKind::Jobs)),
+            ("job cp ", CompletionTarget::Names(CandidateKind::JobPaths)),
+            ("job cp 12:out ", CompletionTarget::Files),
             ("cp ", CompletionTarget::Names(CandidateKind::ContainerPaths)),
             ("start ", CompletionTarget::Names(CandidateKind::Stopped)),
             ("run -it --rm ", CompletionTarget::Names(CandidateKind::Images)),

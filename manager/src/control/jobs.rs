@@ -3,6 +3,7 @@
 mod attend;
 mod budgets;
 mod callers;
+mod code;
 mod confine;
 mod holds;
 mod nested;
@@ -22,6 +23,7 @@ use hoist_proto::spec::{
 use hoist_store::{Tables, Tx, WatchWakeup};
 
 pub use callers::CallerRecording;
+pub use code::SendAllowance;
 pub(super) use rights::restrict;
 
 use super::{ControlApi, ControlError, query};

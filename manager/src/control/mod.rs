@@ -51,7 +51,7 @@ pub use error::ControlError;
 pub use files::{FileChange, StoredFile};
 pub use image_keeper::CopyShortage;
 pub use image_queries::ImageInUse;
-pub use jobs::CallerRecording;
+pub use jobs::{CallerRecording, SendAllowance};
 pub use node_health::NodeHealthRules;
 pub use notifications::test_message::ChannelTest;
 pub use sessions::{SessionStep, StartingSession};

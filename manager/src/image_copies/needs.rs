@@ -101,6 +101,11 @@ impl<'a> ImageNeeds<'a> {
         if let Some(image) = &job.image {
             self.add(&image.id, &job.container.image);
         }
+        if let Some(code) = &job.code
+            && let Some(image) = &code.image
+        {
+            self.add(&image.id, &code.snapshot.name);
+        }
     }
 
     pub(crate) fn add(&mut self, id: &'a str, name: &'a str) {

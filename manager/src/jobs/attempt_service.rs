@@ -97,6 +97,7 @@ pub(crate) fn service_spec(
     // The queue has chosen the nodes; a service has no constraints with alternatives.
     let constraints =
         job.spec.constraints.iter().filter(|text| !text.contains(CONSTRAINT_ALTERNATIVE)).cloned().collect();
+    let code_image = job.spec.code.as_ref().and_then(|code| Some((code.snapshot.name.clone(), code.image.clone()?)));
     ServiceSpec {
         name: name.to_owned(),
         labels,
@@ -110,6 +111,7 @@ pub(crate) fn service_spec(
             networks,
             stop_timeout: job.spec.grace,
             image: job.spec.image.clone(),
+            mount_images: code_image.into_iter().collect(),
             registry_auth: job.spec.registry_auth.clone(),
             ..TaskSpec::default()
         },

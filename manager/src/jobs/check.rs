@@ -28,6 +28,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
         ));
     }
     sessions::check(tx, spec)?;
+    super::code::check_job(tx, spec)?;
     let is_new = |needed: &hoist_proto::spec::JobDependency| {
         needed.delay.is_some()
             || needed.index.is_some()

@@ -15,7 +15,7 @@
 //! - `session_change` applies new settings to a session, and `session_commands` completes its container.
 //! - `suspension` freezes running jobs, and `history` records their earlier attempts.
 //! - `owners` checks before each start who a job's owner is, and what they may do. `holds` holds and releases jobs.
-//! - `attempt_service` defines the service of a job that starts.
+//! - `attempt_service` defines the service of a job that starts. `code` has the rules for snapshots sent with jobs.
 //! - `recovered_sessions` takes over the containers that sessions got from managers which are lost.
 
 mod account;
@@ -26,6 +26,7 @@ pub(crate) mod budget;
 mod capacity;
 mod check;
 mod checkpoint;
+pub(crate) mod code;
 mod depend;
 mod end;
 pub(crate) mod give_way;

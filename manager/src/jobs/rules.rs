@@ -66,6 +66,9 @@ fn check_accounts(spec: &QueueSpec) -> Result<(), String> {
         if let Some(size) = user.session_files.as_ref().filter(|size| parse_bytes(size).is_err()) {
             return Err(format!("user {name}: invalid session_files {size:?}: expected a size such as 50g"));
         }
+        if let Some(size) = user.send_size.as_ref().filter(|size| parse_bytes(size).is_err()) {
+            return Err(format!("user {name}: invalid send_size {size:?}: expected a size such as 5g"));
+        }
         // Who is in a group only shows when they submit a job.
         let has_group = |project: &str| {
             spec.project(project).members.iter().flatten().chain([name]).any(|name| name.starts_with('@'))
@@ -80,6 +83,9 @@ fn check_accounts(spec: &QueueSpec) -> Result<(), String> {
             return Err(format!(
                 "project {name}: only users have project, max_priority, sessions, session_files and session_idle"
             ));
+        }
+        if project.send_size.is_some() {
+            return Err(format!("project {name}: only users have send_size"));
         }
         if name == QueueSpec::EVERYONE && project.members.is_some() {
             return Err(format!("project {name:?} has the defaults of all projects, and cannot have members"));
@@ -136,6 +142,7 @@ pub(crate) fn check_rules_are_supported(tables: &Tables, spec: &QueueSpec) -> Re
             "a prolog, epilog or health_check",
         ),
         (spec.partitions.iter().any(|one| one.skip_directory_checks), Protocol::SHARED_LAB, "skip_directory_checks"),
+        (spec.users.values().any(|user| user.send_size.is_some()), Protocol::SENT_CODE, "send_size"),
         (spec.has_fractional_times(), Protocol::FRACTIONAL_TIMES, "a fraction of an hour or a minute"),
     ];
     for (_, needed, what) in features.into_iter().filter(|(is_used, ..)| *is_used) {

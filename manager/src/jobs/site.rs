@@ -94,9 +94,14 @@ pub(crate) fn has_node_files(container: &ContainerSpec) -> bool {
     container.run_as.as_ref().is_some_and(|run_as| run_as.node_files)
 }
 
-/// Returns a job's container with the partition's mounts, variables and network.
+/// Returns a job's container with its sent code, and with the partition's mounts, variables and network.
 pub(crate) fn container_at_site(partition: &PartitionSpec, spec: &JobSpec) -> ContainerSpec {
     let mut container = spec.container.clone();
+    if let Some(code) = &spec.code {
+        container.mounts.push(code.mount());
+        // The queue has checked whose snapshot it is. Root may have sent it for a job that runs as another user.
+        container.run_as.iter_mut().for_each(|run_as| run_as.trusted.push(code.snapshot.name.clone()));
+    }
     if gets_node_network(partition, spec) {
         container.network_mode = NetworkMode::Host;
     }

@@ -258,6 +258,7 @@ impl QueuePassView {
         let nodes = &self.nodes;
         let is_separate = site::needs_separate_nodes(&self.specs[partition], spec);
         let oldest = match &spec.container.run_as {
+            _ if spec.code.is_some() => Protocol::SENT_CODE,
             _ if super::health::has_scripts(&self.specs[partition]) => Protocol::SHARED_LAB,
             _ if spec.session.is_some() => Protocol::SESSIONS,
             _ if is_separate || site::has_node_files(&spec.container) => Protocol::LAB_RULES,

@@ -263,6 +263,11 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     for (spec, user) in jobs.chain(crons.map(|(name, cron)| (&cron.spec.request.spec, format!("schedule {name}")))) {
         add(&spec.container, spec.image.as_ref().map_or(&spec.container.image, |image| &image.id), &user);
     }
+    // Unlike an image, a snapshot cannot be fetched again when a job that has ended is requeued.
+    let schedules = tables.queue().into_iter().flat_map(|queue| queue.crons.values());
+    let specs = tables.jobs().iter().map(|job| &*job.spec).chain(schedules.map(|cron| &cron.spec.request.spec));
+    in_use.images.extend(specs.filter_map(|spec| Some(spec.code.as_ref()?.image.as_ref()?.id.clone())));
+
     // On a standalone machine, `image prune` removes what Docker's would.
     in_use.images.extend(revisions().filter(|_| is_cluster(tables)).map(|spec| spec.task.image_key().to_owned()));
     let definitions =

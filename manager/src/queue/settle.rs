@@ -323,7 +323,8 @@ fn may_have_run(tables: &Tables, job: &Job) -> bool {
 
 /// Returns whether a task could not get an image that another node had when the job was submitted.
 fn lacks_image_of_peer(task: &Task) -> bool {
-    task.status.lacks_image && task.spec.image.as_ref().is_some_and(|image| task.node.as_ref() != Some(&image.node))
+    let mut images = task.spec.image.iter().chain(task.spec.mount_images.values());
+    task.status.lacks_image && images.any(|image| task.node.as_ref() != Some(&image.node))
 }
 
 fn may_yet_get_image(tables: &Tables, job: &Job, task: &Task) -> bool {

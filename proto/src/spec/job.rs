@@ -174,6 +174,8 @@ pub struct JobSpec {
     /// Only the queue sets this. The jobs of root and of earlier releases have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login: Option<super::JobLogin>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<Box<super::JobCode>>,
 }
 
 /// Where a job's checkpoints are stored.

@@ -261,6 +261,9 @@ pub struct AccountSpec {
     /// For a user: the longest time for which their sessions may be idle, such as `4h`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_idle: Option<String>,
+    /// For a user: the maximum size of the files that they send with a job, such as `5g`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub send_size: Option<String>,
     /// For a project: the users who may charge it; `None` means everyone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
@@ -281,6 +284,7 @@ impl AccountSpec {
             sessions: own.sessions.or(defaults.sessions),
             session_idle: own.session_idle.or(defaults.session_idle),
             session_files: own.session_files.or(defaults.session_files),
+            send_size: own.send_size.or(defaults.send_size),
             members: own.members,
         }
     }

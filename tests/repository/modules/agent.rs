@@ -262,6 +262,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
                 "cluster_networks",
             ],
         ),
+        ("job_files", &["engine", "error", "files", "lifecycle", "spec"]),
         ("job_signals", &["engine", "error", "exec", "model", "record"]),
         ("logs", &["container", "engine", "error", "inner", "io", "log_store", "model", "streams"]),
         ("query", &["container", "error", "inner", "lifecycle", "model", "observe", "record"]),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use hoist_device::Assigned;
 use hoist_image::Image;
 use hoist_proto::label;
-use hoist_proto::spec::{ContainerSpec, RunReport, private_image_owner};
+use hoist_proto::spec::{CodeSnapshot, ContainerSpec, RunReport, private_image_owner};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_runtime::supervisor::ProcessExit;
 use hoist_toolbox::blocking;
@@ -28,7 +28,11 @@ pub(super) fn is_job(spec: &ContainerSpec) -> bool {
 pub(super) fn check_image_owner(spec: &ContainerSpec, image: &Image) -> Result<()> {
     let Some(run_as) = &spec.run_as else { return Ok(()) };
     let is_of_others = |name: &String| private_image_owner(name).is_some_and(|uid| uid != run_as.uid);
-    if !image.repo_tags.is_empty() && image.repo_tags.iter().all(is_of_others) {
+    // The copies that other nodes keep have no names.
+    let snapshot_owner = image.config.config.labels.get(CodeSnapshot::OWNER_LABEL);
+    let is_others_snapshot = snapshot_owner.is_some_and(|uid| *uid != run_as.uid.to_string());
+
+    if is_others_snapshot || !image.repo_tags.is_empty() && image.repo_tags.iter().all(is_of_others) {
         return Err(EngineError::InvalidParameter("the image belongs to another user".into()));
     }
     Ok(())

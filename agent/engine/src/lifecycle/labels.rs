@@ -96,6 +96,8 @@ pub(super) async fn apply(
             continue;
         };
         match (mount.kind, mount.selinux.as_deref()) {
+            // The copy is part of the container's own layer.
+            (MountKind::Image, _) if mount.is_sent_code() => {}
             (MountKind::Image, _) => {
                 // Other containers use the layer too, so it gets the label from an overlay, which needs two layers.
                 let empty = engine.run_dir(&record.id).join("empty");

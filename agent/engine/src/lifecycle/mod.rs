@@ -26,4 +26,5 @@ mod unlisted;
 mod update;
 
 pub(crate) use recover::recover;
+pub(crate) use run_as::with_rights_of;
 pub(crate) use stopped_files::FileAccess;

@@ -2,6 +2,7 @@
 
 pub(crate) mod api_socket;
 pub(super) mod image;
+mod sent_code;
 
 use std::{
     collections::BTreeSet,
@@ -287,6 +288,7 @@ impl SourceContext<'_> {
                 }
                 ReadyMount::Tmpfs { target, options }
             }
+            MountKind::Image if mount.is_sent_code() => sent_code::prepare(self, planned).await?,
             MountKind::Image => image::prepare(engine, record, planned).await?,
             MountKind::Npipe | MountKind::Cluster => return Ok(None),
         }))
@@ -371,7 +373,7 @@ pub(crate) fn mount_points(engine: &EngineInner, record: &ContainerRecord) -> Ve
             name: volume,
             source,
             target: mount.target.clone(),
-            read_write: !mount.read_only && mount.kind != MountKind::Image,
+            read_write: !mount.read_only && (mount.kind != MountKind::Image || mount.is_sent_code()),
             propagation,
             anonymous: *anonymous,
         }

@@ -110,7 +110,7 @@ fn open(path: &Path, create: bool) -> io::Result<OwnedFd> {
 
 /// Runs `work` with the user's file permissions. Only the file system uid and gid change, in a thread that exits
 /// afterwards: changing the real uid would let the user send signals to the daemon.
-fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub(crate) fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let in_thread = || {
         let groups: Vec<_> = run_as.groups.iter().map(|group| rustix::process::Gid::from_raw(*group)).collect();
         rustix::thread::set_thread_groups(&groups)?;

@@ -446,7 +446,7 @@ fn startable(handle: &ContainerHandle) -> Result<()> {
 }
 
 /// Returns the user of the container's first process.
-fn first_user(engine: &EngineInner, root: &LayerUnion, record: &ContainerRecord) -> Result<ResolvedUser> {
+pub(super) fn first_user(engine: &EngineInner, root: &LayerUnion, record: &ContainerRecord) -> Result<ResolvedUser> {
     let effective = &record.effective;
     let user = resolve_container_user(root, &record.spec, &effective.user, engine.passwd_copy(record))?;
     let later = if user.uid == 0 && AvailableIds::is_single_id() { reexec_user(root, effective) } else { None };

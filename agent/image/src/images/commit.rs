@@ -1,7 +1,7 @@
 //! Creates images: from a container, from an archive of a file tree, and the built-in one.
 
 use std::collections::BTreeMap;
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, Seek, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
@@ -23,6 +23,7 @@ use crate::pipeline::decompress;
 use crate::progress::silent;
 use crate::reference::Reference;
 use crate::store::{BlobWriter, DigestPin, ImageRecord};
+use crate::tarball::{TarEntry, TarEntryKind, TarWriter};
 
 impl ImageStore {
     /// Creates an image with a single layer from a tar archive of a file tree.
@@ -123,6 +124,53 @@ impl ImageStore {
         let added = self.add(&image, layers, options.reference.as_ref(), base.map(|(id, _)| id.clone())).await?;
         self.sync().await?;
         Ok(added)
+    }
+
+    /// Creates an image with the layers of `base`, and one more that has these files, which only root can read.
+    #[hoist_toolbox::boxed]
+    pub async fn add_files(
+        &self,
+        base: Option<&ImageId>,
+        files: Vec<(String, std::fs::File)>,
+        labels: BTreeMap<String, String>,
+        name: &Reference,
+    ) -> Result<Image, Error> {
+        let mut layers = match base {
+            Some(base) => self.pin_layers_of(base).await?,
+            None => Vec::new(),
+        };
+        let write = |out| write_files(files, out).map_err(|e| Error::io("write blob of", "a new layer", e));
+        layers.push(self.new_layer(write).await?);
+
+        let host = Platform::host();
+        let now = Timestamp::now().to_string();
+        let image = ImageConfig {
+            created: Some(now),
+            architecture: host.architecture,
+            variant: host.variant,
+            os: host.os,
+            config: ContainerConfig { labels, ..ContainerConfig::default() },
+            rootfs: RootFs { diff_ids: layers.iter().map(|l| l.diff_id.clone()).collect(), ..RootFs::default() },
+            history: vec![History::default(); layers.len()],
+            ..ImageConfig::default()
+        };
+        let added = self.add(&image, layers, Some(name), None).await?;
+        self.sync().await?;
+        Ok(added)
+    }
+
+    /// Returns the layers of an image, oldest first.
+    async fn pin_layers_of(&self, id: &ImageId) -> Result<Vec<NewImageLayer>, Error> {
+        let _no_collection = self.inner.collecting.read().await;
+        let state = self.inner.state.view();
+        let missing = || Error::NotFound(id.to_string());
+
+        let pin = |chain| {
+            let layer = state.layers.get(chain).ok_or_else(missing)?;
+            let pin = self.inner.pins.pin(&layer.blob.digest);
+            Ok(NewImageLayer { blob: layer.blob.clone(), diff_id: layer.diff_id.clone(), _pin: pin })
+        };
+        state.images.get(id).ok_or_else(missing)?.chain.iter().map(pin).collect()
     }
 
     /// Makes sure that the built-in image exists.
@@ -237,6 +285,16 @@ struct NewImageLayer {
     blob: Descriptor,
     diff_id: Digest,
     _pin: DigestPin,
+}
+
+fn write_files<W: Write>(files: Vec<(String, std::fs::File)>, out: W) -> std::io::Result<W> {
+    let mut archive = TarWriter::new(out);
+    for (name, mut file) in files {
+        let entry = TarEntry { size: file.metadata()?.len(), ..TarEntry::new(name, TarEntryKind::File, 0o600) };
+        file.rewind()?;
+        archive.append(&entry, &mut file)?;
+    }
+    archive.finish()
 }
 
 fn document(value: &impl serde::Serialize) -> Result<Vec<u8>, Error> {

@@ -262,7 +262,7 @@ impl Client {
                 other => Box::pin(other?),
             },
             DaemonHost::Tcp(address) => Box::pin(TcpStream::connect(address).await?),
-            DaemonHost::Ssh(host) => Box::pin(host.connect()?),
+            DaemonHost::Ssh(host) => Box::pin(host.connect(self.for_queue)?),
         })
     }
 }

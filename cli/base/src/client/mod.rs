@@ -28,4 +28,5 @@ pub use host::DaemonHost;
 pub use job::TEMPORARY_ROOTS_ENV;
 pub use lines::JsonLines;
 pub use request::{DaemonRequest, UpgradedConnection, file_body, incoming_body, reader_body};
+pub use ssh::SshHost;
 pub use tls::TlsFiles;

@@ -61,13 +61,13 @@ impl SshHost {
         Ok(Self { user: user.map(str::to_owned), host: host.to_owned(), port, socket })
     }
 
-    /// Opens a connection to the daemon.
+    /// Opens a connection to the daemon, or with `for_queue` to the socket that commands for jobs use on that machine.
     ///
     /// # Errors
     /// Returns an error if `ssh` cannot be started.
-    pub fn connect(&self) -> io::Result<SshStream> {
+    pub fn connect(&self, for_queue: bool) -> io::Result<SshStream> {
         let mut child = Command::new("ssh")
-            .args(self.arguments())
+            .args(self.arguments(for_queue))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Let the user see ssh's prompts and errors.
@@ -80,7 +80,18 @@ impl SshHost {
         Ok(SshStream { input: Some(input.ok_or_else(missing)?), output: output.ok_or_else(missing)?, _child: child })
     }
 
-    fn arguments(&self) -> Vec<String> {
+    /// Returns the path of the daemon's socket, if the address has one.
+    pub fn socket(&self) -> Option<&str> {
+        self.socket.as_deref()
+    }
+
+    /// Returns the address of another socket on the same machine.
+    pub fn with_socket(&self, socket: Option<String>) -> Self {
+        Self { socket, ..self.clone() }
+    }
+
+    /// Returns the arguments of `ssh` that come before the remote command.
+    pub fn login_arguments(&self) -> Vec<String> {
         let mut all: Vec<String> = ["-o", "ConnectTimeout=30", "-T"].map(str::to_owned).into();
         if let Some(user) = &self.user {
             all.extend(["-l".to_owned(), user.clone()]);
@@ -88,15 +99,27 @@ impl SshHost {
         if let Some(port) = self.port {
             all.extend(["-p".to_owned(), port.to_string()]);
         }
+        all.extend(["--".to_owned(), self.host.clone()]);
+        all
+    }
+
+    fn arguments(&self, for_queue: bool) -> Vec<String> {
         let host = match &self.socket {
             Some(path) => format!("--host {} ", quoted(&format!("unix://{path}"))),
             None => String::new(),
         };
-        let join = format!(
-            "if command -v hoist >/dev/null 2>&1; then exec hoist {host}{DIAL_STDIO_COMMAND}; else exec docker {host}{DIAL_STDIO_COMMAND}; fi"
-        );
+        let dial = format!("{host}{DIAL_STDIO_COMMAND}");
+        let mut join =
+            format!("if command -v hoist >/dev/null 2>&1; then exec hoist {dial}; else exec docker {dial}; fi");
+        if for_queue {
+            // Earlier releases do not have the flag.
+            join = format!(
+                "hoist {DIAL_STDIO_COMMAND} --queue --help >/dev/null 2>&1 && exec hoist {dial} --queue; {join}"
+            );
+        }
         // The user's login shell on the remote machine is unknown, so use a form that every shell understands.
-        all.extend(["--".to_owned(), self.host.clone(), format!("sh -c {}", quoted(&join))]);
+        let mut all = self.login_arguments();
+        all.push(format!("sh -c {}", quoted(&join)));
         all
     }
 }

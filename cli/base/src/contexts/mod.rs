@@ -77,6 +77,22 @@ pub fn client(choice: &DaemonSelection, store: &ContextStore) -> Result<Option<C
     }))
 }
 
+/// Checks the name for a new context.
+///
+/// # Errors
+/// States the rule that the name breaks.
+pub fn check_name(name: &str) -> Result<(), Failure> {
+    if name == DEFAULT_CONTEXT {
+        return Err(Failure::new("\"default\" is the built-in context; choose another name"));
+    }
+    let good = |c: char| c.is_ascii_alphanumeric() || "_.+-".contains(c);
+    if name.len() < 2 || !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.chars().all(good) {
+        let rule = "expected two or more letters, digits, '_', '.', '+' or '-', starting with a letter or digit";
+        return Err(Failure::new(format!("invalid context name {name:?}: {rule}")));
+    }
+    Ok(())
+}
+
 /// Returns the value of an environment variable if it is set and not empty.
 pub fn env(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())

@@ -15,18 +15,6 @@ use crate::{
 /// The names and contents of certificates for the store.
 type CertificateFiles = Vec<(&'static str, Vec<u8>)>;
 
-fn check_name(name: &str) -> Result<(), Failure> {
-    if name == DEFAULT_CONTEXT {
-        return Err(Failure::new("\"default\" is the built-in context; choose another name"));
-    }
-    let good = |c: char| c.is_ascii_alphanumeric() || "_.+-".contains(c);
-    if name.len() < 2 || !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.chars().all(good) {
-        let rule = "expected two or more letters, digits, '_', '.', '+' or '-', starting with a letter or digit";
-        return Err(Failure::new(format!("invalid context name {name:?}: {rule}")));
-    }
-    Ok(())
-}
-
 /// Parses `host=…,ca=…,cert=…,key=…`.
 fn endpoint(text: &str) -> Result<(ContextEndpoint, Option<CertificateFiles>), Failure> {
     let mut endpoint = ContextEndpoint::default();
@@ -69,7 +57,7 @@ fn endpoint(text: &str) -> Result<(ContextEndpoint, Option<CertificateFiles>), F
 }
 
 pub fn create(args: ContextCreateArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
-    check_name(&args.name)?;
+    contexts::check_name(&args.name)?;
     if store.has(&args.name) {
         return Err(Failure::new(format!("context {:?} already exists", args.name)));
     }
@@ -101,7 +89,7 @@ pub fn create(args: ContextCreateArgs, store: &ContextStore, printer: Printer) -
 }
 
 pub fn update(args: ContextUpdateArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
-    check_name(&args.name)?;
+    contexts::check_name(&args.name)?;
     let mut meta = store.get(&args.name)?;
     let mut files = None;
     if let Some(text) = &args.docker {
@@ -134,7 +122,7 @@ pub fn export(args: ContextExportArgs, store: &ContextStore, printer: Printer) -
 }
 
 pub fn import(args: ContextImportArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
-    check_name(&args.name)?;
+    contexts::check_name(&args.name)?;
     if store.has(&args.name) {
         return Err(Failure::new(format!("context {:?} already exists", args.name)));
     }
@@ -159,7 +147,7 @@ pub fn remove(
 ) -> Result<(), Failure> {
     let current = contexts::current(choice, store)?;
     for name in &args.names {
-        check_name(name)?;
+        contexts::check_name(name)?;
         if !store.has(name) && args.force {
             continue;
         }

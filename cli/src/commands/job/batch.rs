@@ -76,7 +76,7 @@ pub fn prepare(
     }
     if (slurm.is_any || place.on_node) && place.is_local {
         add_host_mount(&mut mounts, &here);
-        if flags.process.workdir.is_none() {
+        if flags.process.workdir.is_none() && flags.job.send.is_none() {
             command.extend(["--begin-in".to_owned(), here.display().to_string()]);
         }
     }

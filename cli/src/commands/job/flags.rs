@@ -5,10 +5,12 @@ use hoist_proto::spec::{ContainerSpec, JobBatch, JobRequest, QueueSpec};
 
 use super::{
     batch::{self, PreparedScript, SubmitContext},
-    job_token, own_image,
+    job_token,
+    node_paths::warn_of_local_paths,
+    own_image,
     request::request,
     script::{self, JobScript},
-    service,
+    send, service,
 };
 use crate::{
     Context,
@@ -130,11 +132,15 @@ async fn default_image(cx: &Context, partition: Option<&String>, script: &str) -
 }
 
 impl ResolvedJobFlags {
-    /// Returns the request to the queue.
+    /// Sends the user's own image and code, and returns the request to the queue.
     ///
     /// # Errors
     /// Returns an error if flags conflict.
     pub async fn request(mut self, cx: &Context) -> Result<JobRequest, Failure> {
+        if !self.flags.job.fetch.is_empty() {
+            return Err(Failure::usage("--fetch is only supported by hoist job run, which waits for its job")
+                .hint("copy results at any time with: hoist job cp JOB:PATH DESTINATION"));
+        }
         if let Some(partition) = self.of_slurm.take().filter(|_| self.flags.job.partition.is_none()) {
             let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
             if rules.partitions.is_empty() {
@@ -156,6 +162,11 @@ impl ResolvedJobFlags {
         if request.spec.batch.is_some() {
             // The default for the jobs that the script submits.
             container.env.insert(0, format!("HOIST_IMAGE={}", container.image));
+        }
+
+        warn_of_local_paths(cx, &self.flags, container);
+        if let Some(flag) = &self.flags.job.send {
+            request.spec.code = Some(Box::new(send::send(cx, flag).await?));
         }
         Ok(request)
     }

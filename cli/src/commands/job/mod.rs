@@ -4,6 +4,7 @@ mod attend;
 mod batch;
 mod change;
 mod combined_output;
+mod copy;
 mod cron;
 mod depend;
 mod enter;
@@ -14,6 +15,7 @@ mod forward;
 mod linked_dirs;
 mod ls;
 mod mail;
+mod node_paths;
 mod options;
 mod own_image;
 pub(super) mod port_listener;
@@ -21,8 +23,10 @@ mod pyxis;
 mod queue;
 mod request;
 mod request_variables;
+mod results;
 mod sbatch;
 mod script;
+mod send;
 mod service;
 mod shell;
 mod show;
@@ -32,6 +36,7 @@ pub mod slurm;
 mod start_time;
 mod steps;
 mod submit;
+mod transfer;
 mod usage;
 mod values;
 
@@ -71,6 +76,7 @@ pub async fn run(cx: &Context, command: JobCommand) -> CommandResult {
         C::Logs(args) => follow::logs(cx, args).await,
         C::Attach(args) => follow::attach(cx, args).await,
         C::Exec(args) => enter::exec(cx, args).await,
+        C::Cp(args) => copy::run(cx, args).await,
         C::Top(args) => follow::top(cx, args).await,
         C::Forward(args) => forward::run(cx, args).await,
         C::Cron { command } => cron::run(cx, command).await,

@@ -143,6 +143,7 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         session: None,
         replica: None,
         login: None,
+        code: None,
     })
 }
 

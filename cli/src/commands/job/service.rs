@@ -44,7 +44,9 @@ pub async fn read(cx: &Context, files: &[PathBuf], name: &str) -> Result<(JobFla
     let service = project.services.get(name);
     let keys =
         service.and_then(|service| service.extensions.get(JOB_EXTENSION_KEY)).map_or(Ok(JobFlags::default()), flags);
-    let keys = keys.map_err(|why| Failure::usage(format!("service {name:?}: {JOB_EXTENSION_KEY}: {why}")))?;
+    let mut keys = keys.map_err(|why| Failure::usage(format!("service {name:?}: {JOB_EXTENSION_KEY}: {why}")))?;
+    // Like the other paths of a compose file, this one begins at the project's directory.
+    keys.send = keys.send.map(|flag| project.working_dir.join(flag).to_string_lossy().into_owned());
     Ok((keys, container(&project, name)?))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceReport, Job, JobCharge, JobState, LayerTransfer, RunReport},
+    spec::{DeviceReport, Job, JobCharge, JobCode, JobState, LayerTransfer, RunReport},
     unit,
 };
 use hoist_toolbox::json;
@@ -13,6 +13,7 @@ use super::{
     jobs_named,
     ls::{JOB_HEADINGS, describe_resources, row},
     slurm,
+    transfer::describe_files,
 };
 use crate::{
     CommandResult, Context, Exit,
@@ -101,6 +102,16 @@ fn describe_charge(charge: &JobCharge) -> String {
     format!("{devices} GPUs, {} CPUs, {}", charge.nano_cpus as f64 / 1e9, unit::format_bytes_binary(charge.memory))
 }
 
+fn describe_code(code: &JobCode) -> String {
+    let snapshot = &code.snapshot;
+    format!("{} at {} ({})", snapshot.digest, code.target, describe_files(snapshot.files, snapshot.size))
+}
+
+fn describe_commit(code: &JobCode) -> Option<String> {
+    let remark = if code.has_uncommitted_changes { ", with uncommitted changes" } else { "" };
+    code.commit.as_ref().map(|commit| format!("{commit}{remark}"))
+}
+
 fn text(job: &Job) -> String {
     let status = &job.status;
     let mut lines: Vec<(&str, String)> = vec![
@@ -115,6 +126,8 @@ fn text(job: &Job) -> String {
     optional("Partition", job.spec.partition.clone());
     optional("Priority", Some(job.spec.priority.to_string()));
     optional("Image", Some(job.spec.container.image.clone()));
+    optional("Code", job.spec.code.as_deref().map(describe_code));
+    optional("Git commit", job.spec.code.as_deref().and_then(describe_commit));
     optional("Command", Some(slurm::command(job)));
     optional("Tasks", Some(job.spec.tasks.to_string()));
     optional("Each has", Some(describe_resources(job)));

@@ -4,6 +4,7 @@ use hoist_proto::spec::SubmittedJob;
 
 use super::{
     attend::{AttendedJob, JobStreams},
+    copy::{self, FetchPath},
     flags::{ResolvedJobFlags, resolve},
     forward::{self, PortForward},
     signals::JobSignals,
@@ -56,6 +57,8 @@ pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags, streams: O
     // Published ports are forwarded to this machine, wherever the job runs.
     let forwards = flags.network.publish.iter().map(|port| PortForward::parse(port)).collect::<Result<Vec<_>, _>>()?;
     flags.network.publish.clear();
+    let fetched = flags.job.fetch.drain(..).map(|path| FetchPath::parse(&path)).collect::<Result<Vec<_>, _>>()?;
+
     let request = resolved.request(cx).await?;
     let container = &request.spec.container;
     let (tty, stdin) = (container.tty, container.open_stdin);
@@ -79,5 +82,7 @@ pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags, streams: O
     // Reconnecting must not start a daemon that somebody has just stopped.
     let cx = &Context { client: cx.client.without_autostart(), ..cx.clone() };
     let job = AttendedJob::new(cx, number.to_string(), streams);
-    Box::pin(job.run(signals, |container| forward::serve(cx, listeners, container))).await
+    let exit = Box::pin(job.run(signals, |container| forward::serve(cx, listeners, container))).await?;
+
+    Box::pin(copy::fetch_all(cx, &number.to_string(), &fetched, exit)).await
 }

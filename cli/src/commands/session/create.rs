@@ -64,6 +64,7 @@ fn reject_batch_flags(flags: &SubmitFlags) -> Result<(), Failure> {
     let given = [
         (job.cron.is_some(), "--cron"),
         (job.script.is_some(), "--script"),
+        (job.send.is_some(), "--send"),
         (flags.lifecycle.name.is_some(), "--name"),
     ];
     match given.into_iter().find(|(is_given, _)| *is_given) {

@@ -35,13 +35,14 @@ impl ControlApi {
     }
 }
 
-/// Gives a request the partition and the mounts of the job that makes it, whose paths are the ones that it knows.
+/// Gives a request the partition, the mounts and the sent code of the job that makes it, whose paths are the ones that it knows.
 ///
 /// # Errors
 /// Fails if a job that runs with the daemon's rights asks for anything that it does not have itself.
 pub(super) fn inherit(request: &mut JobRequest, parent: &Job, process: &RunAs) -> Result<(), ControlError> {
     let (spec, of_parent) = (&mut request.spec, &parent.spec.container);
     spec.partition = spec.partition.take().or_else(|| parent.spec.partition.clone());
+    spec.code = spec.code.take().or_else(|| parent.spec.code.clone().filter(|_| spec.session.is_none()));
     if spec.container.image == of_parent.image {
         (spec.image, spec.registry_auth) = (parent.spec.image.clone(), parent.spec.registry_auth.clone());
     }

@@ -43,6 +43,7 @@ pub(in crate::control) fn restrict(
     {
         return Err(ControlError::Forbidden(format!("image {} belongs to another user", request.spec.container.image)));
     }
+    crate::jobs::code::check_owner(caller, &request.spec)?;
     let run_as = match caller.job.as_ref().zip(caller.run_as.as_ref()) {
         Some((id, process)) => {
             let parent = tables.jobs().get(id).ok_or_else(|| ControlError::NoSuchJob(id.to_string()))?;
@@ -60,10 +61,12 @@ pub(in crate::control) fn restrict(
 /// Lets a job on the node's files do what its owner's shell can do there, such as creating a user namespace for
 /// Apptainer. It still has no capabilities, and only its own devices.
 fn open_to_node(spec: &mut JobSpec) -> Result<(), ControlError> {
+    let code = spec.code.as_ref().map(|code| code.mount());
     let container = &mut spec.container;
     let is_system =
         |target: &str| target != "/dev/shm" && SYSTEM_DIRS.iter().any(|dir| Path::new(target).starts_with(dir));
-    if let Some(mount) = container.mounts.iter().find(|mount| is_system(&mount.target) || mount.target.contains("..")) {
+    let mut mounts = container.mounts.iter().chain(&code);
+    if let Some(mount) = mounts.find(|mount| is_system(&mount.target) || mount.target.contains("..")) {
         let target = &mount.target;
         return Err(ControlError::invalid(format!("cannot mount on {target}: the job has the node's own files there")));
     }

@@ -1,5 +1,7 @@
 //! Mounts of images. A container keeps the image that the name referred to at its creation.
 
+use std::path::PathBuf;
+
 use hoist_image::ImageId;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::ContainerSpec;
@@ -29,17 +31,27 @@ pub(crate) async fn hold_all(
     Ok(())
 }
 
-pub(super) async fn prepare(
+/// Returns the layers of a mount's image, the topmost first.
+pub(super) async fn hold_layers(
     engine: &EngineInner,
     record: &ContainerRecord,
     PlannedMount { mount, image, .. }: &PlannedMount,
-) -> Result<ReadyMount> {
-    let name = mount.image().unwrap_or_default();
+) -> Result<Vec<PathBuf>> {
     let image = match image {
         Some(image) => image.clone(),
-        None => find(engine, &record.spec, name).await?,
+        None => find(engine, &record.spec, mount.image().unwrap_or_default()).await?,
     };
-    let layers = engine.options.images.hold_mounted_image(record.id.as_str(), &image).await?;
+    Ok(engine.options.images.hold_mounted_image(record.id.as_str(), &image).await?)
+}
+
+pub(super) async fn prepare(
+    engine: &EngineInner,
+    record: &ContainerRecord,
+    planned: &PlannedMount,
+) -> Result<ReadyMount> {
+    let mount = &planned.mount;
+    let name = mount.image().unwrap_or_default();
+    let layers = hold_layers(engine, record, planned).await?;
     let (path, target) = (mount.subpath.as_deref().unwrap_or("/"), mount.target.clone());
     match LayerUnion::new(layers).sources(path).as_slice() {
         [] => Err(EngineError::InvalidParameter(format!(
@@ -56,6 +68,9 @@ pub(super) async fn prepare(
 
 async fn find(engine: &EngineInner, spec: &ContainerSpec, name: &str) -> Result<ImageId> {
     let image = engine.options.images.get(name).await?;
-    job::check_image_owner(spec, &image)?;
+    let is_trusted = spec.run_as.as_ref().is_some_and(|run_as| run_as.trusted.iter().any(|source| source == name));
+    if !is_trusted {
+        job::check_image_owner(spec, &image)?;
+    }
     Ok(image.id)
 }
