@@ -4,14 +4,21 @@
 //! other lines must be in its output, where `…` stands for anything.
 
 use std::{
-    fs,
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
 };
 
 use crate::{
     migrate::dockerd::Dockerd,
-    support::{HOIST, TestHost, run, site::TestSite, wait_until},
+    support::{
+        HOIST, TestHost, busybox_tar,
+        machines::{ADMIN, TestMachines},
+        run,
+        site::TestSite,
+        wait_until,
+    },
 };
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -28,7 +35,16 @@ fn the_tutorial_of_building_images_works() {
 
 #[test]
 fn the_tutorial_of_three_machines_works() {
-    follow(&TestHost::new(), &read("docs/tutorials/three-machines.md"));
+    let shared = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir().unwrap();
+    run(Command::new("strip").arg("-o").arg(shared.path().join("hoist")).arg(HOIST)).ok();
+    let mut machines = TestMachines::new(&["m1", "w1", "w2"], shared.path());
+
+    let page = read("docs/tutorials/three-machines.md").replace("ssh://admin@", &format!("ssh://{ADMIN}@"));
+    let (before, after) = page.split_once("Switch `w2` off.").unwrap();
+
+    follow_on_laptop(&machines, before);
+    machines.get_mut("w2").cut_power();
+    follow_on_laptop(&machines, after);
 }
 
 #[test]
@@ -48,7 +64,17 @@ fn the_tutorial_of_moving_from_docker_works() {
 fn the_tutorial_of_the_gpu_lab_works() {
     let site = TestSite::new();
     let shell = Shell { start: &|| site.command("sh"), work: site.path().join("work"), definitions: String::new() };
-    shell.follow(&read("docs/tutorials/gpu-lab.md"));
+    busybox_tar(&site.in_home("busybox.tar"));
+
+    // The page offers simulated machines in place of those that `node add` needs, and the test has no registry.
+    let page = read("docs/tutorials/gpu-lab.md");
+    let page: String = page.split_inclusive('\n').filter(|line| !line.contains(" node add ")).collect();
+    let first_job = "$ hoist -c lab job run";
+    shell.follow(&page.replacen(
+        first_job,
+        &format!("$ hoist -c lab import /home/busybox.tar busybox\n{first_job}"),
+        1,
+    ));
 }
 
 #[test]
@@ -154,4 +180,15 @@ fn follow(host: &TestHost, page: &str) {
         command
     };
     Shell { start: &start, work: work.clone(), definitions: String::new() }.follow(page);
+}
+
+fn follow_on_laptop(machines: &TestMachines, page: &str) {
+    let home = format!("/home/{ADMIN}");
+    let start = || {
+        let mut command = machines.laptop().command("setpriv");
+        command.args(["--reuid", ADMIN, "--regid", ADMIN, "--init-groups", "sh"]).env("HOME", &home);
+        command
+    };
+    Shell { start: &start, work: machines.laptop().path(&home), definitions: "cd; PATH=$PATH:/mnt\n".into() }
+        .follow(page);
 }
