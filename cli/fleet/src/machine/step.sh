@@ -157,7 +157,11 @@ has_session() {
 
     # Releases before 0.13.0 only report an error, after they have tried for ten seconds.
     active_since=${active_since:-$(uptime_seconds)}
-    [ "$(uptime_seconds)" -gt $((active_since + 11)) ] && [ -z "$(ask info --format '{{.Swarm.Error}}')" ]
+    [ "$(uptime_seconds)" -gt $((active_since + 11)) ] || return 1
+
+    # Their managers may report one although they have a session. Without a leader, no node is shown as ready.
+    [ -z "$(ask info --format '{{.Swarm.Error}}')" ] ||
+        [ "$(ask node inspect --format '{{.Status.State}}' self 2> /dev/null)" = ready ]
 }
 
 # A daemon that exits just after its start must not count, so it has to be ready twice.
