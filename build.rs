@@ -17,6 +17,7 @@ fn program(name: &str, source: &str) -> Result<(), Box<dyn Error>> {
         .args(["--crate-name", name, "--crate-type=bin", "--edition=2024", "--target", &env::var("TARGET")?])
         .args(["-Copt-level=z", "-Ccodegen-units=1", "-Cpanic=abort", "-Cstrip=symbols"])
         .args(["-Ctarget-feature=+crt-static", "-Crelocation-model=static"])
+        .args(cross_linker()?.map(|linker| format!("-Clinker={linker}")))
         .arg("-o")
         .arg(Path::new(&env::var("OUT_DIR")?).join(name))
         .arg(Path::new(source).join("main.rs"))
@@ -25,4 +26,15 @@ fn program(name: &str, source: &str) -> Result<(), Box<dyn Error>> {
         return Err(format!("the program in {source} did not compile (is the static C library installed?)").into());
     }
     Ok(())
+}
+
+/// Returns the linker for a target that is not this machine. `HOIST_STATIC_LINKER` replaces the one that cargo was
+/// given, because Zig's cannot link the GNU C library statically.
+fn cross_linker() -> Result<Option<String>, env::VarError> {
+    println!("cargo:rerun-if-env-changed=HOIST_STATIC_LINKER");
+    if env::var("TARGET")? == env::var("HOST")? {
+        return Ok(None);
+    }
+
+    Ok(env::var("HOIST_STATIC_LINKER").or_else(|_| env::var("RUSTC_LINKER")).ok())
 }

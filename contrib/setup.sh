@@ -104,9 +104,9 @@ untrust() {
     firewall-cmd --quiet --zone=trusted --remove-interface="$1" 2> /dev/null || true
 }
 
-# Removes images, volumes, settings and the group.
+# Removes images, volumes, stored releases, settings and the group.
 purge() {
-    for directory in /var/lib/hoist /run/hoist /etc/hoist; do
+    for directory in /var/lib/hoist /var/lib/hoist-releases /run/hoist /etc/hoist; do
         erase $directory
     done
     ! getent group hoist > /dev/null || groupdel hoist

@@ -1,11 +1,13 @@
 //! The packages that `contrib/package` builds: their content, their man pages, and where the archive's installer puts
 //! the files. `tests/vm/install` installs them on a machine with systemd.
 
-use std::{fs, path::Path, process::Command};
+use std::{env::consts::ARCH, fs, path::Path, process::Command};
 
 use hoist_cli::commands::job::slurm;
+use hoist_proto::protocol::Protocol;
+use serde_json::{Value, json};
 
-use crate::support::{HOIST, run};
+use crate::support::{HOIST, TestHost, run};
 
 /// The options that install Hoist under other programs' names, each with those names.
 const ALIAS_OPTIONS: [(&str, &[&str]); 3] = [
@@ -59,6 +61,7 @@ fn packages_contain_binary_units_completions_and_man_pages() {
     // Strip the debug information, as packaging it would take most of the time.
     let program = dir.path().join("hoist");
     run(Command::new("strip").arg("-o").arg(&program).arg(HOIST)).ok();
+    write_release_of_other_architecture(dir.path());
     let mut package = Command::new("contrib/package");
     package.arg(&program).arg(dir.path()).env("PACKAGE_LEVEL", "1").env("HOIST_DATA_ROOT", "/of/the/packager");
     let made = run(&mut package).ok();
@@ -94,8 +97,100 @@ fn packages_contain_binary_units_completions_and_man_pages() {
         assert!(about.contains(env!("CARGO_PKG_VERSION")) && about.contains(&origin), "no {origin:?} in {about}");
     }
 
+    if let Some((id, _)) = crate::support::source_commit() {
+        check_revisions(packages[1], &rpm("--queryformat=%{RELEASE}", packages[5]), &id);
+    }
+
+    check_manifest(dir.path(), &packages);
     check_installer(&unpacked.join("install"), &dir.path().join("root"));
     check_man_pages(&unpacked.join("man"));
+    check_installer_without_man_pages(unpacked, &dir.path().join("bare"));
+    check_download(dir.path(), Path::new(packages[0]));
+}
+
+/// Writes what an earlier run has left: an archive that still exists, and the entry of one that does not.
+fn write_release_of_other_architecture(directory: &Path) {
+    let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+    let entry = |name: &str| {
+        format!(
+            r#"    {{"name": "{name}", "kind": "archive", "package": "hoist", "architecture": "other", "sha256": "{empty}"}}"#
+        )
+    };
+    let version = env!("CARGO_PKG_VERSION");
+    let files = [entry("kept.tar.gz"), entry("gone.tar.gz")].join(",\n");
+
+    let manifest = format!("{{\n  \"version\": \"{version}\",\n  \"files\": [\n{files}\n  ]\n}}\n");
+    fs::write(directory.join("release.json"), manifest).unwrap();
+    fs::write(directory.join("kept.tar.gz"), "").unwrap();
+}
+
+/// Checks that the packages sort after those of an earlier commit, and after those whose versions had no commit.
+fn check_revisions(deb: &str, rpm_release: &str, commit: &str) {
+    let own = env!("CARGO_PKG_VERSION");
+    let version = run(Command::new("dpkg-deb").args(["--field", deb, "Version"])).ok();
+    assert_eq!(version.trim(), format!("{own}-{rpm_release}"));
+    assert!(rpm_release.ends_with(&format!(".g{commit}")), "{rpm_release}");
+
+    for earlier in [own.to_owned(), format!("{own}-1.20200101000000.gffffffff")] {
+        run(Command::new("dpkg").args(["--compare-versions", version.trim(), "gt", &earlier])).ok();
+    }
+}
+
+fn check_manifest(directory: &Path, packages: &[&str]) {
+    let manifest: Value = serde_json::from_slice(&fs::read(directory.join("release.json")).unwrap()).unwrap();
+    let (commit, date) = crate::support::source_commit().unwrap_or_default();
+    assert_eq!(manifest["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!([&manifest["commit"], &manifest["date"]], [&commit, &date]);
+    assert_eq!(manifest["protocol"], json!({"oldest": Protocol::OLDEST, "newest": Protocol::NEWEST}));
+    let format = &manifest["data_format"];
+    assert!(Path::new(&format!("tests/data/stored/format-{format}")).is_dir(), "{format}");
+
+    let files = manifest["files"].as_array().unwrap();
+    let described = |path: &str| {
+        let file = files.iter().find(|file| directory.join(file["name"].as_str().unwrap()) == Path::new(path)).unwrap();
+        ["kind", "package", "architecture"].map(|field| file[field].as_str().unwrap())
+    };
+    assert_eq!(files.len(), packages.len() + 1, "{files:#?}");
+    assert_eq!(described(packages[0]), ["archive", "hoist", ARCH]);
+    assert_eq!(described(packages[1]), ["deb", "hoist", ARCH]);
+    assert_eq!(described(packages[2]), ["deb", "hoist-docker", "all"]);
+    assert_eq!(described(packages[5]), ["rpm", "hoist", ARCH]);
+    assert_eq!(described(packages[7]), ["rpm", "hoist-slurm", "all"]);
+
+    let sums = fs::read_to_string(directory.join("SHA256SUMS")).unwrap();
+    for file in files {
+        let line = format!("{}  {}\n", file["sha256"].as_str().unwrap(), file["name"].as_str().unwrap());
+        assert!(sums.contains(&line), "no {line} in {sums}");
+    }
+    let verified = run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(directory)).ok();
+    assert!(verified.contains("kept.tar.gz: OK") && verified.contains("release.json: OK"), "{verified}");
+}
+
+fn check_installer_without_man_pages(unpacked: &Path, root: &Path) {
+    fs::remove_dir_all(unpacked.join("man")).unwrap();
+    run(Command::new(unpacked.join("install")).env("DESTDIR", root)).ok();
+    assert!(root.join("usr/local/bin/hoist").exists());
+}
+
+/// Installs with `contrib/get` from a server on the loopback interface of a namespace.
+fn check_download(directory: &Path, archive: &Path) {
+    let mut host = TestHost::new();
+    host.serve(&["busybox", "httpd", "-f", "-p", "127.0.0.1:8000", "-h", directory.to_str().unwrap()], 8000);
+    let get = |url: &str, root: &str| {
+        let mut command = host.command(concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/get"));
+        run(command.args([url, "--docker"]).env("DESTDIR", host.path().join(root)).env("no_proxy", "*"))
+    };
+
+    get("http://127.0.0.1:8000/", "whole").ok();
+    assert!(host.path().join("whole/usr/local/bin/docker").exists());
+
+    let refusal = get("http://127.0.0.1:8000/other", "refused").fails(1);
+    assert!(refusal.contains("cannot download http://127.0.0.1:8000/other/SHA256SUMS"), "{refusal}");
+
+    fs::OpenOptions::new().write(true).open(archive).unwrap().set_len(1 << 20).unwrap();
+    let refusal = get("http://127.0.0.1:8000", "refused").fails(1);
+    assert!(refusal.contains("is damaged"), "{refusal}");
+    assert!(!host.path().join("refused").exists());
 }
 
 /// Checks the main package of a format, and its packages of names.
