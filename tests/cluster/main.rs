@@ -8,6 +8,7 @@ mod automatic_updates;
 mod backups;
 mod data;
 mod faults;
+mod fleet;
 mod gpu_lab;
 mod history;
 mod image_copies;

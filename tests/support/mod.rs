@@ -7,6 +7,7 @@ pub mod disk;
 pub mod lab;
 pub mod lab_registry;
 pub mod logs;
+pub mod machines;
 pub mod postgres;
 pub mod shop;
 pub mod site;
