@@ -380,6 +380,8 @@ const NON_API_JSON_READERS: &[&str] = &[
     "cli/cluster/src/gpu/probe/",
     "cli/cluster/src/lab/state.rs",
     "cli/engine/src/manifest/store.rs",
+    "cli/fleet/src/machine/survey.rs",
+    "cli/fleet/src/release/manifest.rs",
     "cli/base/src/contexts/",
     "cli/base/src/credentials.rs",
     "cli/base/src/credentials/",

@@ -1,13 +1,8 @@
 //! Requests to a machine's own daemon, as root. Unlike commands, they carry a join token without showing it.
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Machine, MachineError};
-
-#[derive(Deserialize)]
-struct ErrorBody {
-    message: String,
-}
 
 impl Machine {
     pub(crate) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, MachineError> {
@@ -32,7 +27,8 @@ impl Machine {
             return Ok(body.to_owned());
         }
 
-        let message = serde_json::from_str::<ErrorBody>(body).map_or_else(|_| body.to_owned(), |error| error.message);
+        let refusal: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+        let message = refusal["message"].as_str().unwrap_or(body).to_owned();
         Err(MachineError::Refused { status, message })
     }
 }

@@ -38,7 +38,6 @@ pub(super) enum Direction {
 #[derive(Debug)]
 pub(super) struct PlannedNode<'a> {
     pub(super) node: Node,
-    pub(super) address: Option<SshHost>,
     pub(super) build: Build,
     pub(super) action: Action<'a>,
 }
@@ -54,6 +53,7 @@ pub(super) enum Action<'a> {
 
 #[derive(Debug)]
 pub(super) struct PendingReplacement<'a> {
+    pub(super) address: SshHost,
     pub(super) machine: Machine,
     pub(super) installation: Installation,
     pub(super) replacement: Replacement<'a>,
@@ -103,8 +103,7 @@ impl<'a> UpgradePlan<'a> {
         });
         let mut entries = require_all(cx, surveyed.await)?;
 
-        let skipped =
-            |node: Node| PlannedNode { build: reported_build(&node), node, address: None, action: Action::Skip };
+        let skipped = |node: Node| PlannedNode { build: reported_build(&node), node, action: Action::Skip };
         entries.extend(down.into_iter().map(skipped));
         entries.sort_by_key(|entry| {
             (!cluster::is_manager(&entry.node), cluster::is_leader(&entry.node), name(&entry.node))
@@ -182,9 +181,9 @@ async fn plan_node<'a>(
     } else {
         let replacement =
             Replacement::plan(&mut machine, &installation, &survey.architecture, release, previous).await?;
-        Action::Replace(Box::new(PendingReplacement { machine, installation, replacement }))
+        Action::Replace(Box::new(PendingReplacement { address, machine, installation, replacement }))
     };
-    Ok(PlannedNode { node, address: Some(address), build, action })
+    Ok(PlannedNode { node, build, action })
 }
 
 fn reported_build(node: &Node) -> Build {

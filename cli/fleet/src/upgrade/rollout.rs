@@ -4,6 +4,7 @@ use std::{cell::Cell, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use hoist_cli_base::{Context, failure::Failure};
+use hoist_docker::dto::node::Node;
 use hoist_proto::label;
 
 use super::{
@@ -143,15 +144,7 @@ impl Rollout<'_> {
             }
             Action::Keep => Ok(Outcome::Unchanged),
             Action::Replace(pending) => {
-                let replaced = self
-                    .replace(
-                        id,
-                        entry.address.as_ref().map(ToString::to_string),
-                        cluster::is_manager(&entry.node),
-                        pending,
-                        &line,
-                    )
-                    .await;
+                let replaced = self.replace(&entry.node, pending, &line).await;
                 line.end("upgraded", replaced).map(|()| Outcome::Upgraded)
             }
         };
@@ -164,12 +157,12 @@ impl Rollout<'_> {
 
     async fn replace(
         &self,
-        id: &str,
-        address: Option<String>,
-        is_manager: bool,
+        node: &Node,
         pending: &mut PendingReplacement<'_>,
         line: &ProgressLine<'_>,
     ) -> Result<(), UpgradeError> {
+        let id = &node.id;
+        let is_manager = cluster::is_manager(node);
         if is_manager {
             line.working("waiting for all managers");
             nodes_with_all_managers(self.cluster, RETURN_TIMEOUT).await?;
@@ -200,7 +193,7 @@ impl Rollout<'_> {
                 spec.labels.remove(label::RESTARTING_UNTIL);
                 // The next upgrade then needs no --ssh. The label of a paused node also marks its addition as complete.
                 if spec.availability != "pause" || spec.labels.contains_key(label::SSH_ADDRESS) {
-                    spec.labels.extend(address.clone().map(|address| (label::SSH_ADDRESS.to_owned(), address)));
+                    spec.labels.insert(label::SSH_ADDRESS.to_owned(), pending.address.to_string());
                 }
             })
             .await?;
