@@ -70,3 +70,18 @@ pub(crate) fn print_plan(
     cx.printer.say(layout.render(None, false, None, rows)?.trim_end());
     Ok(())
 }
+
+/// Tells a user who presses Ctrl-C what becomes of the work. No question may follow, as the signal stays caught.
+pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    const INTERRUPTED_EXIT_CODE: u8 = 130;
+
+    tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => {
+            Err(Failure::new("interrupted; a machine that is installing or restarting completes that by itself")
+                .hint("repeat the command to continue")
+                .code(INTERRUPTED_EXIT_CODE))
+        }
+        result = work => result,
+    }
+}

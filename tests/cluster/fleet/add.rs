@@ -37,6 +37,9 @@ fn three_machines_with_only_sshd_become_a_cluster_with_two_commands() {
     assert!(!fleet.machine("m1").path("/usr/local/bin/hoist").exists());
     fleet.machines.on_laptop(&format!("{first} --yes")).ok();
 
+    let set_rules = format!("echo 'admins: [{ADMIN}]' >rules.yaml && hoist -c prod queue rules rules.yaml");
+    fleet.machines.on_laptop(&set_rules).ok();
+
     // Without --from, the others get the release that the first machine has stored.
     let others = format!("ssh://{GUARDED}@m2 {}", addresses(&["m3"]));
     let second = format!("hoist -c prod node add --yes --role manager --label room=a --sudo-password-stdin {others}");
@@ -100,6 +103,9 @@ fn unfit_machines_get_specific_errors_while_the_others_are_added() {
         let found = fleet.machine(name).sh("ls -d /usr/local/bin/hoist /var/lib/hoist* /etc/systemd/system/hoist.*");
         assert_eq!(found.stdout, "", "on {name}");
     }
+
+    let moved = fleet.hoist(&format!("node add --yes --advertise-addr 10.78.0.99 {}", addresses(&["muted"]))).fails(1);
+    assert_reported(&moved, "muted", "hoist swarm leave");
 
     fleet.machine("m1").open_firewall();
     fleet.machine("muted").open_firewall();

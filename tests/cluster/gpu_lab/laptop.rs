@@ -73,6 +73,7 @@ fn code_goes_with_jobs_and_results_come_back_over_ssh() {
     check_queue_needs_no_own_daemon(&laptop);
     check_results_and_exit_code_return(&laptop);
     check_snapshot_is_taken_at_submission(&laptop);
+    check_slurm_script_works_in_its_copy(&laptop);
     check_scripts_and_services_send(&laptop);
     check_mistakes_are_refused(&laptop);
 }
@@ -287,4 +288,12 @@ fn check_links_redirect_no_write(laptop: &Laptop) {
     // A link at the top is followed in the job, and never arrives.
     fetch("top", "ln -s plans top").ok();
     assert_eq!(laptop.ann("test ! -L top; cat top").ok(), "plans\n");
+}
+
+fn check_slurm_script_works_in_its_copy(laptop: &Laptop) {
+    let line = r#"mkdir slurm; cd slurm; echo sent >input
+        printf '#!/bin/sh\n#HOIST --send .\ncd $SLURM_SUBMIT_DIR && cat input\n' >job.sh
+        number=$(hoist -c lab sbatch --parsable --wait job.sh)
+        job cp $number:slurm-$number.out output; cat output"#;
+    assert_eq!(laptop.ann(line).ok(), "sent\n");
 }

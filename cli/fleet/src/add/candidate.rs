@@ -103,6 +103,8 @@ impl Candidate {
             candidate.check_hostname(destination)?;
         }
 
+        candidate.check_advertised_address(options).await?;
+
         if let Some((given, present)) = options.settings.as_ref().zip(candidate.survey.settings_digest.as_ref())
             && given.digest() != *present
         {
@@ -144,6 +146,14 @@ impl Candidate {
             _ => return Err(AddError::OtherCluster),
         };
         Ok(())
+    }
+
+    /// A node keeps the address with which it has joined.
+    async fn check_advertised_address(&mut self, options: &AddOptions) -> Result<(), AddError> {
+        let (Some(wanted), Membership::Member(_)) = (options.advertised_ip(), &self.membership) else { return Ok(()) };
+
+        let current = self.machine.get::<SystemInfoResponse>("/info").await?.swarm.node_addr;
+        if current.parse() == Ok(wanted) { Ok(()) } else { Err(AddError::OtherAddress(current)) }
     }
 
     fn check_hostname(&self, destination: &Destination) -> Result<(), AddError> {

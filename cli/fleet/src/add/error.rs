@@ -10,6 +10,8 @@ use crate::{
     replacement::ReplacementError,
 };
 
+const REMOVE_FIRST: &str = "run \"sudo hoist swarm leave\" on it, then \"hoist node rm\", and add it again";
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AddError {
     #[error(transparent)]
@@ -24,9 +26,11 @@ pub(super) enum AddError {
     Cluster(Failure),
     #[error("there is no release to install: name one with --from DIR")]
     NoRelease,
-    #[error("it belongs to another cluster: if it should leave that one, run \"hoist swarm leave\" on it")]
+    #[error(
+        "it belongs to another cluster, or was removed from this one: to add it, first run \"sudo hoist swarm leave\" on it"
+    )]
     OtherCluster,
-    #[error("it is a locked manager: run \"hoist swarm unlock\" on it")]
+    #[error("it is a locked manager: run \"sudo hoist swarm unlock\" on it")]
     Locked,
     #[error("it runs projects, which cannot come along ({}): take them down with \"hoist down\" first", .0.join(", "))]
     HasProjects(Vec<String>),
@@ -41,6 +45,8 @@ pub(super) enum AddError {
     HostnameTaken(String),
     #[error("an earlier address leads to a machine that is also named {0}: every machine needs a host name of its own")]
     NamedTwice(String),
+    #[error("it is a node already, with the address {0}; to give it another one, {REMOVE_FIRST}")]
+    OtherAddress(String),
     #[error("its clock differs from the manager's by {0} s, so certificates would be rejected: set the clocks")]
     Clock(u64),
     #[error("it cannot connect to the manager at {0}: allow TCP port {port} between the nodes", port = .0.port())]
@@ -56,9 +62,10 @@ pub(super) enum AddError {
     #[error("it has joined, but the managers do not hear from it: see its log, and repeat the command")]
     NotReady,
     #[error(
-        "it stays paused, as its containers cannot reach those on {to}: allow UDP port {port} in both directions, and repeat the command"
+        "it stays paused, as containers on {from} cannot reach those on {to}: allow UDP port {port} in both directions, \
+         and repeat the command. If {from} is not its address, {REMOVE_FIRST}"
     )]
-    TunnelBlocked { to: IpAddr, port: u16 },
+    TunnelBlocked { from: String, to: IpAddr, port: u16 },
     #[error(
         "it stays paused, as large packets to {to} on UDP port {port} are dropped: lower the MTU of the machines' \
          interfaces to that of the path between them, and repeat the command"

@@ -8,6 +8,7 @@ use hoist_cli_base::{
     failure::Failure,
 };
 use hoist_docker::dto::swarm::SwarmInitRequest;
+use hoist_proto::spec::QueueSpec;
 
 use super::{
     AddError,
@@ -17,9 +18,11 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, with_machine_socket},
-    machine::MachineError,
+    machine::{Machine, MachineError},
     progress::ProgressLine,
 };
+
+const QUEUE_PATH: &str = "/hoist/v1/queue";
 
 #[derive(Debug)]
 pub(super) struct NewCluster {
@@ -67,6 +70,10 @@ impl NewCluster {
             initialize(&mut candidate, options).await?;
         }
 
+        if !is_root {
+            appoint_queue_admin(&mut candidate.machine).await?;
+        }
+
         // This also shows that the context works.
         let client = Client::new(DaemonHost::Ssh(address), None);
         let cluster = Cluster::open(&Context { client, name: self.context.clone(), ..cx.clone() }).await?;
@@ -76,7 +83,12 @@ impl NewCluster {
         if !cluster.await_node(&id, join::READY_TIMEOUT, crate::cluster::is_reachable_manager).await? {
             return Err(AddError::NotReady);
         }
-        Ok(AddedNode { id, hostname: candidate.survey.hostname, role: NodeRole::Manager })
+        Ok(AddedNode {
+            id,
+            hostname: candidate.survey.hostname,
+            role: NodeRole::Manager,
+            is_new: !self.has_context || candidate.membership == Membership::Outside,
+        })
     }
 
     fn create_context(&self, cx: &Context, address: &SshHost) -> Result<(), Failure> {
@@ -88,6 +100,17 @@ impl NewCluster {
         };
         ContextStore::in_config_dir(&cx.config_dir).put(&meta, None)
     }
+}
+
+/// The group `hoist` is not enough to set the queue's rules, and the context has no other way to become root.
+async fn appoint_queue_admin(machine: &mut Machine) -> Result<(), MachineError> {
+    let mut rules: QueueSpec = machine.get(QUEUE_PATH).await?;
+    if !rules.admins.is_empty() {
+        return Ok(());
+    }
+
+    rules.admins.push(machine.login.user.clone());
+    machine.put(QUEUE_PATH, &rules).await
 }
 
 async fn initialize(candidate: &mut Candidate, options: &AddOptions) -> Result<(), MachineError> {

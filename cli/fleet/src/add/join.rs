@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hoist_args::node::NodeRole;
 use hoist_cli_base::{client::SshHost, failure::Failure};
-use hoist_docker::dto::{swarm::SwarmJoinRequest, system::SystemInfoResponse};
+use hoist_docker::dto::{node::Node, swarm::SwarmJoinRequest, system::SystemInfoResponse};
 use hoist_proto::{
     label,
     spec::{DataPath, DataPathState},
@@ -34,6 +34,8 @@ pub(super) struct AddedNode {
     pub(super) id: String,
     pub(super) hostname: String,
     pub(super) role: NodeRole,
+    /// False if an earlier command has completed its addition.
+    pub(super) is_new: bool,
 }
 
 /// Managers are promoted while they hold `promotion_turn`: Raft changes its members one at a time.
@@ -56,11 +58,13 @@ pub(super) async fn join(
     }
     let node = cluster.nodes().await?.into_iter().find(|node| node.id == id).ok_or(AddError::NotReady)?;
 
-    // A node that was paused after it had been added stays so.
-    let activates = node.spec.availability == "pause" && !node.spec.labels.contains_key(label::SSH_ADDRESS);
-    if activates {
-        test_tunnels(cluster, &id, line).await?;
+    let is_unfinished = !node.spec.labels.contains_key(label::SSH_ADDRESS);
+    if is_unfinished && node.spec.availability != "active" {
+        test_tunnels(cluster, &node, line).await?;
     }
+
+    // A node that was paused after it had been added stays so.
+    let activates = is_unfinished && node.spec.availability == "pause";
     record(cluster, &id, &candidate.address, options, activates).await?;
 
     let role = if cluster::is_manager(&node) { NodeRole::Manager } else { options.role };
@@ -74,7 +78,7 @@ pub(super) async fn join(
             return Err(AddError::NotPromoted);
         }
     }
-    Ok(AddedNode { id, hostname: candidate.survey.hostname, role })
+    Ok(AddedNode { id, hostname: candidate.survey.hostname, role, is_new: is_unfinished })
 }
 
 /// Returns the new node's id.
@@ -100,16 +104,16 @@ async fn join_paused(
     Ok(candidate.machine.get::<SystemInfoResponse>("/info").await?.swarm.node_id)
 }
 
-async fn test_tunnels(cluster: &Cluster, id: &str, line: &ProgressLine<'_>) -> Result<(), AddError> {
+async fn test_tunnels(cluster: &Cluster, node: &Node, line: &ProgressLine<'_>) -> Result<(), AddError> {
     line.working("testing the tunnels");
-    let paths = cluster.test_tunnels(id).await?;
+    let paths = cluster.test_tunnels(&node.id).await?;
     if paths.is_empty() {
         line.warn("its tunnels cannot be tested now; run \"hoist system check\" on it when it has tasks");
     }
 
     paths.into_iter().try_for_each(|DataPath { to, port, state }| match state {
         DataPathState::Working => Ok(()),
-        DataPathState::Blocked => Err(AddError::TunnelBlocked { to, port }),
+        DataPathState::Blocked => Err(AddError::TunnelBlocked { from: node.status.addr.clone(), to, port }),
         DataPathState::DropsLargePackets => Err(AddError::TunnelDropsLargePackets { to, port }),
     })
 }

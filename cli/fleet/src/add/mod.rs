@@ -54,12 +54,12 @@ pub async fn run(cx: &Context, args: AddArgs) -> CommandResult {
     }
     prompt::confirm_plan(cx, args.yes)?;
 
-    let results = Progress::show(cx.printer, "Adding", async |progress| {
+    let adding = Progress::show(cx.printer, "Adding", async |progress| {
         let needs_release = candidates.iter().flatten().any(|candidate| candidate.software != Software::Keep);
         let release = if needs_release { Some(source.load(options.role, progress).await?) } else { None };
         Ok::<_, Failure>(add_all(cx, candidates, &options, &destination, release.as_ref(), progress).await)
-    })
-    .await?;
+    });
+    let results = prompt::interruptible(adding).await?;
     report::print_results(cx, &args, &options, &results)
 }
 

@@ -1,6 +1,10 @@
 //! The flags of `node add`, checked before any machine is contacted.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
 
 use hoist_args::node::{AddArgs, NodeRole};
 use hoist_cli_base::{client::SshHost, failure::Failure};
@@ -29,9 +33,12 @@ impl AddOptions {
     pub(super) fn new(args: &AddArgs) -> Result<Self, Failure> {
         let addresses = args.addresses.iter().map(|text| parse_address(text)).collect::<Result<Vec<_>, _>>()?;
 
-        let is_one_address =
-            |text: &str| text.parse::<std::net::IpAddr>().is_ok() || text.parse::<std::net::SocketAddr>().is_ok();
-        if addresses.len() > 1 && args.advertise_addr.as_deref().is_some_and(is_one_address) {
+        let mut seen = BTreeSet::new();
+        if let Some(twice) = addresses.iter().find(|address| !seen.insert(address.to_string())) {
+            return Err(Failure::usage(format!("{twice} is listed twice")));
+        }
+
+        if addresses.len() > 1 && args.advertise_addr.as_deref().and_then(parse_ip).is_some() {
             return Err(Failure::usage("several machines cannot advertise the same address")
                 .hint("give --advertise-addr the name of an interface, or add one machine at a time"));
         }
@@ -52,6 +59,15 @@ impl AddOptions {
             settings: args.daemon_json.as_deref().map(DaemonSettings::read).transpose()?,
         })
     }
+
+    /// Returns `None` for the name of an interface.
+    pub(super) fn advertised_ip(&self) -> Option<IpAddr> {
+        parse_ip(self.advertise_address.as_deref()?)
+    }
+}
+
+fn parse_ip(text: &str) -> Option<IpAddr> {
+    text.parse().or_else(|_| text.parse::<SocketAddr>().map(|address| address.ip())).ok()
 }
 
 fn parse_label(text: &str) -> Result<(String, String), Failure> {

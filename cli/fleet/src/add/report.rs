@@ -81,7 +81,7 @@ fn planned_steps(
     }
 
     steps.push(match (&candidate.membership, destination) {
-        (Membership::Member(_), _) => "complete its addition (it is a node already)".to_owned(),
+        (Membership::Member(_), _) => "apply the flags (it is a node already)".to_owned(),
         (_, Destination::New(new)) => format!("create the cluster and the context {}", new.context),
         (_, Destination::Existing(_)) => format!("join as a {}", options.role),
     });
@@ -89,6 +89,7 @@ fn planned_steps(
     let login = &candidate.machine.login;
     if options.role == NodeRole::Manager && !login.is_root() {
         steps.push(format!("add {} to the group hoist (which equals root)", login.user));
+        steps.extend(destination.as_existing().is_none().then(|| "make that user an admin of the queue".to_owned()));
     }
     steps
 }
@@ -106,7 +107,7 @@ pub(super) fn print_results(
             .set("ID", node.map_or("", |node| &node.id))
             .set("Hostname", node.map_or("", |node| &node.hostname))
             .set("Role", node.map(|node| node.role.to_string()).unwrap_or_default())
-            .set("Result", if node.is_some() { "added" } else { "failed" })
+            .set("Result", node.map_or("failed", |node| if node.is_new { "added" } else { "added before" }))
             .set("Error", result.as_ref().err().map(ToString::to_string).unwrap_or_default())
     };
     let rows = options.addresses.iter().zip(results).map(row).collect();

@@ -11,8 +11,16 @@ impl Machine {
     }
 
     pub(crate) async fn post(&mut self, path: &str, body: &impl Serialize) -> Result<(), MachineError> {
+        self.send("POST", path, body).await
+    }
+
+    pub(crate) async fn put(&mut self, path: &str, body: &impl Serialize) -> Result<(), MachineError> {
+        self.send("PUT", path, body).await
+    }
+
+    async fn send(&mut self, method: &str, path: &str, body: &impl Serialize) -> Result<(), MachineError> {
         let body = serde_json::to_string(body).map_err(std::io::Error::from)?;
-        self.request("POST", path, &body).await.map(drop)
+        self.request(method, path, &body).await.map(drop)
     }
 
     async fn request(&mut self, method: &str, path: &str, body: &str) -> Result<String, MachineError> {

@@ -64,7 +64,9 @@ impl Machine {
             (RootAccess::SudoWithPassword, Some(password)) => {
                 let answer = self.session.call("try_password", &[password]).await?;
                 if !answer.is_success {
-                    return Err(MachineError::SudoRefused { user, said: answer.message() });
+                    // Only the last line has the reason: sudo first asks for another attempt.
+                    let said = answer.message().lines().last().unwrap_or_default().to_owned();
+                    return Err(MachineError::SudoRefused { user, said });
                 }
                 self.session.become_root(Some(password)).await?;
             }

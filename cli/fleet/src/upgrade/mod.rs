@@ -57,7 +57,7 @@ pub async fn run(cx: &Context, args: UpgradeArgs) -> CommandResult {
     }
 
     let options = RolloutOptions { parallel: args.parallel.get(), timeout, unlock_key };
-    let outcomes = roll_out(cx, &cluster, &mut plan, &options).await?;
+    let outcomes = prompt::interruptible(roll_out(cx, &cluster, &mut plan, &options)).await?;
     report::print_results(cx, &args, &plan, &outcomes, &cluster.swarm().await.unwrap_or_else(|_| plan.swarm.clone()))
 }
 

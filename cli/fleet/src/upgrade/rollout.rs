@@ -145,7 +145,7 @@ impl Rollout<'_> {
             Action::Keep => Ok(Outcome::Unchanged),
             Action::Replace(pending) => {
                 let replaced = self.replace(&entry.node, pending, &line).await;
-                line.end("upgraded", replaced).map(|()| Outcome::Upgraded)
+                line.end("ready", replaced).map(|()| Outcome::Upgraded)
             }
         };
 

@@ -60,6 +60,7 @@ pub fn prepare(
 ) -> Result<(PreparedScript, Vec<String>), Failure> {
     let JobScript { name, text, slurm, .. } = script;
     let here = place.around.absolute(Path::new("."));
+    let sent_to = flags.job.send.as_deref().map(super::send::target).transpose()?;
     let mut shown = usual_mounts(&slurm, place, &here);
     let chdir = slurm.chdir.as_ref().map(|dir| linked_dirs::resolve(&place.around.absolute(Path::new(dir)), &shown));
     shown.extend(chdir.clone().filter(|_| place.is_local && !place.has_same_files));
@@ -84,6 +85,12 @@ pub fn prepare(
     let output = slurm.output.clone().or(place.always_writes.then(|| usual.to_owned()));
     for (flag, pattern) in [("--output", output), ("--error", slurm.error.clone()), ("--input", slurm.input.clone())] {
         let Some(pattern) = pattern else { continue };
+        // The node does not have the directories of a remote client.
+        if let Some(copy) = sent_to.as_ref().filter(|_| !place.is_local && Path::new(&pattern).is_relative()) {
+            command.extend([flag.to_owned(), copy.join(&pattern).display().to_string()]);
+            continue;
+        }
+
         let path = linked_dirs::resolve(&base.join(&pattern), &shown);
         if path != Path::new("/dev/null") && !place.has_same_files {
             let dir = directory(&path);
@@ -114,7 +121,7 @@ pub fn prepare(
     let target = format!("{}/{name}", if place.on_node { JobBatch::NODE_SCRIPT_DIR } else { SCRIPT_SPOOL_DIR });
     command.extend(["--".to_owned(), target.clone()]);
     command.extend(arguments);
-    let mut env = variables(&slurm, place, &here);
+    let mut env = variables(&slurm, place, sent_to.as_deref().unwrap_or(&here));
     if slurm.is_any {
         // `srun` checks that a step does not request a different container than the job's.
         env.push(format!("HOIST_JOB_IMAGE={}", flags.job.image.as_deref().unwrap_or_default()));

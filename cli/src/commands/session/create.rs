@@ -1,7 +1,7 @@
 //! `hoist session create`
 
 use hoist_proto::{
-    spec::{RunAs, Session, SessionSpec},
+    spec::{JobBatch, RunAs, Session, SessionSpec},
     unit,
 };
 
@@ -30,6 +30,13 @@ pub async fn run(cx: &Context, args: SessionCreateArgs) -> CommandResult {
     flags.lifecycle.name = Some(name.clone());
     let mut request = job::resolve(cx, flags).await?.request(cx).await?;
     let is_local = matches!(cx.client.host(), DaemonHost::Unix(_));
+    if !is_local && request.spec.container.image == JobBatch::NODE_FILES_IMAGE {
+        return Err(Failure::usage(
+            "a session on the node's own files can only be created on a machine of the cluster",
+        )
+        .hint("run this command there, with ssh HOST hoist session create …, or name an image"));
+    }
+
     let submitter = is_local.then(submitter);
     request.spec.session = Some(SessionSpec { idle: (!idle.is_zero()).then_some(idle), submitter });
     let auth = credentials::header_for(cx, &request.spec.container.image)?;

@@ -56,6 +56,14 @@ impl<'a> SendFlag<'a> {
     }
 }
 
+/// Returns where a job gets the directory that the flag names.
+///
+/// # Errors
+/// Fails if the flag is invalid.
+pub fn target(flag: &str) -> Result<PathBuf, Failure> {
+    SendFlag::parse(flag).map(|flag| flag.target.into())
+}
+
 /// Stores a snapshot of the directory that the flag names, and returns what the job needs to use it.
 ///
 /// # Errors
