@@ -126,6 +126,13 @@ fn earlier_release_returns_with_all_data_until_the_upgrade_is_finished() {
     fleet.wait_for_nodes(&names);
     assert!(fleet.hoist("node ls").stderr.contains("hoist swarm upgrade --finish"));
 
+    // A still later release that fails must not make this one look like a way back, which would end the upgrade.
+    let broken = r#"cp -r /mnt/exits broken && sed -i 's/"version": "[^"]*"/"version": "99.0.0"/' broken/release.json"#;
+    fleet.machines.on_laptop(broken).ok();
+    assert!(fleet.hoist("swarm upgrade --yes --from broken").fails(1).contains("earlier release back"));
+    fleet.hoist(&upgrade).ok();
+    assert!(fleet.hoist("node ls").stderr.contains("hoist swarm upgrade --finish"));
+
     // The later release writes data of many kinds.
     manager.sh("echo text | hoist secret create token -").ok();
     manager.hoist("run --name writer -v kept:/data busybox sh -c 'echo written >/data/file'").ok();

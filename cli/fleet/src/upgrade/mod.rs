@@ -68,7 +68,7 @@ async fn roll_out(
     plan: &mut UpgradePlan<'_>,
     options: &RolloutOptions,
 ) -> Result<Vec<Outcome>, Failure> {
-    let was_begun = cluster::unfinished_upgrade(&plan.swarm).is_some();
+    let begun_before = cluster::unfinished_upgrade(&plan.swarm).map(str::to_owned);
     let has_work = plan.pending().next().is_some();
     if has_work && plan.direction == Direction::Forward {
         cluster.set_upgrade(Some(&plan.release.manifest.version)).await?;
@@ -78,14 +78,28 @@ async fn roll_out(
         Progress::show(cx.printer, "Upgrading", async |progress| rollout::run(cluster, plan, options, progress).await)
             .await;
 
-    let is_over = match plan.direction {
-        Direction::Back => was_begun && outcomes.iter().all(Outcome::has_release),
-        Direction::Forward => has_work && !was_begun && outcomes.iter().all(Outcome::has_earlier_release),
+    let is_undone = match plan.direction {
+        Direction::Back => outcomes.iter().all(Outcome::has_release),
+        Direction::Forward => has_work && outcomes.iter().all(Outcome::has_earlier_release),
     };
-    if is_over {
-        cluster.set_upgrade(None).await?;
+    match (is_undone, plan.direction, begun_before) {
+        (false, ..) => {}
+        (true, Direction::Forward, Some(version)) => cluster.set_upgrade(Some(&version)).await?,
+        (true, ..) => end_undone_upgrade(cluster, plan.swarm.protocol).await?,
     }
     Ok(outcomes)
+}
+
+/// Only `--finish` may let the protocol rise. It would, if the release that the nodes have now is itself that of an
+/// unfinished upgrade.
+async fn end_undone_upgrade(cluster: &Cluster, protocol: u32) -> Result<(), Failure> {
+    let nodes = cluster.nodes().await?;
+    let mut managers = nodes.iter().filter(|node| cluster::is_manager(node));
+
+    if managers.any(|node| node.description.protocol <= protocol) {
+        cluster.set_upgrade(None).await?;
+    }
+    Ok(())
 }
 
 async fn open_release(cx: &Context, directory: &Path) -> Result<Release, Failure> {

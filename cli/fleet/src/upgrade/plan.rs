@@ -198,6 +198,7 @@ fn direction(swarm: &Swarm, entries: &[PlannedNode<'_>], release: &Release) -> R
     let is_later =
         |entry: &&PlannedNode<'_>| matches!(entry.action, Action::Replace(_)) && wanted.is_earlier_than(&entry.build);
     let later_node = entries.iter().find(is_later);
+    let has_work = entries.iter().any(|entry| matches!(entry.action, Action::Replace(_)));
 
     match (cluster::unfinished_upgrade(swarm), later_node) {
         (None, Some(later)) => Err(Failure::new(format!(
@@ -208,7 +209,8 @@ fn direction(swarm: &Swarm, entries: &[PlannedNode<'_>], release: &Release) -> R
         ))
         .hint("a cluster can go back only until hoist swarm upgrade --finish")),
         (Some(_), Some(_)) => Ok(Direction::Back),
-        (Some(target), None) if wanted.is_earlier_than(&Build::new(target, "")) => Ok(Direction::Back),
+        // An interrupted command has taken all nodes back already.
+        (Some(target), None) if !has_work && wanted.is_earlier_than(&Build::new(target, "")) => Ok(Direction::Back),
         _ => Ok(Direction::Forward),
     }
 }
