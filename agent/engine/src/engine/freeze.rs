@@ -8,6 +8,8 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 use super::Engine;
 use crate::ContainerStatus;
@@ -35,6 +37,11 @@ fn thaw(path: &str) {
     let _ = open(path).and_then(|cgroup| cgroup.thaw());
 }
 
+/// The engine learns of an exit only after the container's cgroup is gone, so this asks the kernel.
+fn is_alive(pid: Option<i32>) -> bool {
+    pid.and_then(Pid::from_raw).is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
+}
+
 impl Drop for FrozenContainers {
     fn drop(&mut self) {
         let mut counts = FREEZE_COUNTS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,14 +59,14 @@ impl Drop for FrozenContainers {
 }
 
 impl Engine {
-    /// Freezes those of the containers that are not paused already. Blocks.
+    /// Freezes those of the containers that are not paused already. One that exits meanwhile needs no freezing. Blocks.
     ///
     /// # Errors
     /// Fails if one cannot be frozen; none is then.
     pub fn freeze(&self, ids: impl IntoIterator<Item = String>) -> Result<FrozenContainers> {
-        let handles = ids.into_iter().map(|id| self.inner.registry.find(&id)).collect::<Result<Vec<_>>>()?;
-        let unpaused = handles.iter().filter(|handle| handle.status() != ContainerStatus::Paused);
-        let cgroups: Vec<String> = unpaused.map(|handle| self.inner.cgroup_path(&handle.record())).collect();
+        let handles = ids.into_iter().filter_map(|id| self.inner.registry.find(&id).ok());
+        let unpaused: Vec<_> = handles.filter(|handle| handle.status() != ContainerStatus::Paused).collect();
+        let cgroups: Vec<String> = unpaused.iter().map(|handle| self.inner.cgroup_path(&handle.record())).collect();
         let mut helper = Command::new("/proc/self/exe");
         helper.arg0(THAW_HELPER_NAME).args(&cgroups).process_group(0);
         let frozen = FrozenContainers {
@@ -71,7 +78,13 @@ impl Engine {
         frozen.cgroups.iter().for_each(|path| *counts.entry(path.clone()).or_default() += 1);
         drop(counts);
 
-        frozen.cgroups.iter().try_for_each(|path| open(path)?.freeze())?;
+        for (handle, path) in unpaused.iter().zip(&frozen.cgroups) {
+            let result = open(path).and_then(|cgroup| cgroup.freeze());
+            let pid = handle.cell().state.pid;
+            if is_alive(pid) {
+                result?;
+            }
+        }
         Ok(frozen)
     }
 }
