@@ -76,7 +76,8 @@ fn cluster_under_load_is_upgraded_without_a_restart_or_a_failed_request() {
     manager
         .sh("hoist job submit busybox sh -c 'echo started; until [ -e /finish ]; do sleep 1; done; echo finished'")
         .ok();
-    assert!(wait_until(|| job_state(&fleet) == "running"));
+    // A job counts as running as soon as it has its resources, which is before its container exists.
+    assert!(wait_until(|| manager.hoist("job logs 1").stdout == "started\n"));
 
     let visited = [fleet.machine("m1"), fleet.machine("w2")];
     let visitors = visited.map(|machine| {
