@@ -127,6 +127,68 @@ fn attach_hijacks_the_connection_in_both_upgrade_forms() {
     assert_eq!(got, expected);
 }
 
+/// Attaches to a container's output, beginning with its log.
+fn attach_after_log(host: &TestHost, name: &str) -> UnixStream {
+    let mut stream = connect(host);
+    let path = format!("/containers/{name}/attach?logs=1&stream=1&stdout=1&stderr=1");
+    stream.write_all(request("POST", &path, "").as_bytes()).unwrap();
+
+    let head = head(&mut stream);
+    assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
+    stream
+}
+
+fn text_of(frames: &[(u8, String)], wanted: u8) -> String {
+    frames.iter().filter(|(kind, _)| *kind == wanted).map(|(_, text)| text.as_str()).collect()
+}
+
+#[test]
+fn log_and_stream_of_an_attach_have_each_byte_once() {
+    let host = TestHost::new();
+    host.busybox();
+    let counting = "printf 'name? ' >&2; until [ -e /end ]; do echo $((i += 1)); usleep 100; done; echo ann >&2";
+    host.hoist(&["run", "-d", "--name", "counter", "busybox", "sh", "-c", counting]).ok();
+    assert!(wait_until(|| !host.hoist(&["logs", "--tail", "1", "counter"]).stdout.is_empty()));
+
+    let streams: Vec<_> = (0..20).map(|_| attach_after_log(&host, "counter")).collect();
+    // The container's exit may kill this command.
+    host.hoist(&["exec", "counter", "touch", "/end"]);
+    let received: Vec<_> = std::thread::scope(|scope| {
+        let readers: Vec<_> = streams.into_iter().map(|mut stream| scope.spawn(move || frames(&mut stream))).collect();
+        readers.into_iter().map(|reader| reader.join().unwrap()).collect()
+    });
+
+    let logged = host.hoist(&["logs", "counter"]).ok();
+    for frames in received {
+        let counted = text_of(&frames, 1);
+        assert!(counted == logged, "{} lines instead of {}", counted.lines().count(), logged.lines().count());
+        assert_eq!(text_of(&frames, 2), "name? ann\n");
+    }
+}
+
+#[test]
+fn container_that_has_just_exited_is_no_server_error() {
+    let host = TestHost::new();
+    host.busybox();
+    let id = host.hoist(&["run", "-dt", "--name", "brief", "busybox", "sh", "-c", "echo said; exec sleep 600"]).ok();
+    assert!(wait_until(|| host.hoist(&["logs", "brief"]).stdout == "said\r\n"));
+
+    // At an exit, the supervisor's socket vanishes some time before the container's state changes.
+    let socket = host.run_root().join("containers").join(id.trim()).join("supervisor.sock");
+    let hidden = socket.with_extension("hidden");
+    std::fs::rename(&socket, &hidden).unwrap();
+    let attach = exchange(&host, &request("POST", "/containers/brief/attach?stream=1&stdout=1&running=1", ""));
+    let resize = exchange(&host, &request("POST", "/containers/brief/resize?h=10&w=10", ""));
+    let replay = exchange(&host, &request("POST", "/containers/brief/attach?logs=1&stdout=1", ""));
+    let exec = host.hoist(&["exec", "brief", "true"]);
+    std::fs::rename(&hidden, &socket).unwrap();
+
+    assert!(attach.starts_with("HTTP/1.1 409 ") && attach.contains("is not running"), "{attach}");
+    assert!(resize.starts_with("HTTP/1.1 409 ") && resize.contains("has just exited"), "{resize}");
+    assert!(replay.starts_with("HTTP/1.1 200 ") && replay.ends_with("said\r\n"), "{replay}");
+    assert!(exec.code != 0 && exec.stderr.contains("has just exited"), "{}", exec.stderr);
+}
+
 #[test]
 fn run_and_exec_each_use_a_single_connection() {
     let host = TestHost::new();

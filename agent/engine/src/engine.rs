@@ -17,6 +17,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use hoist_device::DeviceManager;
 use hoist_image::ImageStore;
 use hoist_network::Networks;
+use hoist_proto::clock::Timestamp;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUsageTotals};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
@@ -447,16 +448,22 @@ impl Engine {
     /// `Conflict` if the container is paused.
     #[hoist_toolbox::boxed]
     pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<AttachedStreams> {
-        self.inner.attach(name, options, false).await
+        Ok(self.inner.attach(name, options, JoinOptions::default()).await?.0)
     }
 
-    /// Connects to the streams of a container that is already running, and never waits for a start.
+    /// Connects to the streams of a container that may already have started. Also returns the time up to which its
+    /// output has to be read from the log.
     ///
     /// # Errors
-    /// `Conflict` if the container is not running.
+    /// `Conflict` if the container is paused, or does not run although it must.
     #[hoist_toolbox::boxed]
-    pub async fn attach_running(&self, name: &str, options: AttachOptions) -> Result<AttachedStreams> {
-        self.inner.attach(name, options, true).await
+    pub async fn join(
+        &self,
+        name: &str,
+        options: AttachOptions,
+        how: JoinOptions,
+    ) -> Result<(AttachedStreams, Timestamp)> {
+        self.inner.attach(name, options, how).await
     }
 
     /// Publishes an event: a client has detached from a container, by keys or by disconnecting, and the container keeps

@@ -11,7 +11,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::container::{ContainerHandle, Exec, JobShare};
 use crate::inner::EngineInner;
-use crate::io::SupervisorChannel;
+use crate::io::{SupervisorChannel, SupervisorError};
 use crate::model::{ContainerStatus, ExecInfo, ExecSpec, TerminalSize};
 use crate::record::signal_number;
 use crate::rootfs::{LayerUnion, resolve_container_user, resolve_job_user, resolve_user};
@@ -306,9 +306,9 @@ async fn heard(channel: &SupervisorChannel) -> Result<(i32, Vec<OwnedFd>)> {
         Some(received) => match received.message {
             SupervisorReply::Started { pid, .. } => Ok((pid, received.fds)),
             SupervisorReply::Failed { message, exit_code } => Err(EngineError::Start { message, exit_code }),
-            _ => Err(EngineError::Internal("unexpected reply from the container's supervisor".into())),
+            _ => Err(SupervisorError::UnexpectedReply.into()),
         },
-        None => Err(EngineError::Conflict("the container has just exited".into())),
+        None => Err(SupervisorError::Exited.into()),
     }
 }
 

@@ -326,6 +326,15 @@ pub struct AttachOptions {
     pub stderr: bool,
 }
 
+/// How a client joins a container that may already have started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct JoinOptions {
+    /// Fails instead of waiting for the start of a container that does not run.
+    pub must_run: bool,
+    /// Whether the client reads the log first.
+    pub continues_log: bool,
+}
+
 /// An additional process for a running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecSpec {

@@ -184,7 +184,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
         ("selinux", &["error", "model"]),
         ("spec", &["apparmor", "error", "model", "record", "rootfs"]),
         ("defaults", &["error", "logging", "spec"]),
-        ("io", &["spec"]),
+        ("io", &["error", "spec"]),
         ("container", &["error", "events", "io", "logging", "model", "record"]),
         ("streams", &[]),
         ("cluster_networks", &[]),

@@ -8,6 +8,42 @@ use hoist_runtime::supervisor::{ReceivedMessage, SupervisorReply, SupervisorRequ
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::io::unix::AsyncFd;
 
+use crate::EngineError;
+
+/// Why a supervisor has not served a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SupervisorError {
+    /// The engine takes a container for running until it has cleaned up after it, so any request can meet this.
+    #[error("the container has just exited")]
+    Exited,
+    #[error("{0}")]
+    Refused(String),
+    #[error("unexpected reply from the container's supervisor")]
+    UnexpectedReply,
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+impl From<io::Error> for SupervisorError {
+    fn from(error: io::Error) -> Self {
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound};
+        match error.kind() {
+            NotFound | ConnectionRefused | ConnectionReset | BrokenPipe => Self::Exited,
+            _ => Self::Io(error),
+        }
+    }
+}
+
+impl From<SupervisorError> for EngineError {
+    fn from(error: SupervisorError) -> Self {
+        match error {
+            SupervisorError::Exited => Self::Conflict(error.to_string()),
+            SupervisorError::Refused(_) | SupervisorError::UnexpectedReply => Self::Internal(error.to_string()),
+            SupervisorError::Io(error) => Self::Io(error),
+        }
+    }
+}
+
 /// A connection that carries requests and replies.
 #[derive(Debug)]
 pub(crate) struct SupervisorChannel {
@@ -23,15 +59,19 @@ impl SupervisorChannel {
     }
 
     /// Connects to the supervisor of the container with that run directory.
-    pub(crate) fn open(run_dir: &Path) -> io::Result<Self> {
+    pub(crate) fn open(run_dir: &Path) -> Result<Self, SupervisorError> {
         Ok(Self { socket: crate::io::register_async_fd(connect(run_dir)?)? })
     }
 
-    pub(crate) async fn send_request(&self, request: &SupervisorRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    pub(crate) async fn send_request(
+        &self,
+        request: &SupervisorRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> Result<(), SupervisorError> {
         loop {
             let mut ready = self.socket.writable().await?;
             match ready.try_io(|socket| send(socket.as_fd(), request, fds)) {
-                Ok(result) => return result,
+                Ok(result) => return Ok(result?),
                 Err(_) => continue,
             }
         }
@@ -49,14 +89,29 @@ impl SupervisorChannel {
         }
     }
 
-    /// Sends a request and waits for a plain reply.
-    pub(crate) async fn round_trip(&self, request: &SupervisorRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    /// Sends a request and waits for its reply.
+    pub(crate) async fn ask(
+        &self,
+        request: &SupervisorRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> Result<SupervisorReply, SupervisorError> {
         self.send_request(request, fds).await?;
         match self.receive_reply().await?.map(|received| received.message) {
-            Some(SupervisorReply::Done) => Ok(()),
-            Some(SupervisorReply::Refused { message }) => Err(io::Error::other(message)),
-            Some(_) => Err(io::Error::other("unexpected reply from the container's supervisor")),
-            None => Err(io::Error::other("the container has just exited")),
+            Some(SupervisorReply::Refused { message }) => Err(SupervisorError::Refused(message)),
+            Some(reply) => Ok(reply),
+            None => Err(SupervisorError::Exited),
+        }
+    }
+
+    /// Sends a request and waits for a plain reply.
+    pub(crate) async fn round_trip(
+        &self,
+        request: &SupervisorRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> Result<(), SupervisorError> {
+        match self.ask(request, fds).await? {
+            SupervisorReply::Done => Ok(()),
+            _ => Err(SupervisorError::UnexpectedReply),
         }
     }
 }
@@ -66,6 +121,6 @@ pub(crate) async fn request_supervisor(
     run_dir: &Path,
     request: &SupervisorRequest,
     fds: &[BorrowedFd<'_>],
-) -> io::Result<()> {
+) -> Result<(), SupervisorError> {
     SupervisorChannel::open(run_dir)?.round_trip(request, fds).await
 }

@@ -3,7 +3,7 @@
 mod channel;
 mod start;
 
-pub(crate) use channel::{SupervisorChannel, request_supervisor};
+pub(crate) use channel::{SupervisorChannel, SupervisorError, request_supervisor};
 pub(crate) use start::SupervisorStarter;
 
 /// Registers a descriptor with the runtime, so that it can be awaited.

@@ -110,6 +110,11 @@ impl LogFile {
         self.flush(&time);
     }
 
+    /// Returns the output of `stream` that waits for the end of its line, and so is not in the file yet.
+    pub(super) fn partial_line(&self, stream: usize) -> &[u8] {
+        &self.partial[stream]
+    }
+
     /// Writes the last line of `stream`, if it had no line end.
     pub(super) fn finish(&mut self, stream: usize) {
         let line = std::mem::take(&mut self.partial[stream]);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use jiff::Timestamp;
 use rustix::event::PollFlags;
 use rustix::net::SendFlags;
 
@@ -130,6 +131,18 @@ impl StreamMultiplexer {
         Ok(())
     }
 
+    /// Adds a client that gets all output which the log lacks at the returned time, and none that it has.
+    pub(super) fn add_client_after_log(&mut self, socket: OwnedFd, wants: AttachedStreamSet) -> io::Result<Timestamp> {
+        self.add_client(socket, wants)?;
+
+        if let (Some(log), Some(client)) = (&self.log, self.clients.last_mut()) {
+            for index in 0..2 {
+                client.send_output(index, log.partial_line(index));
+            }
+        }
+        Ok(Timestamp::now())
+    }
+
     /// Adds the process that forwards log lines; `buffer` is the number of bytes that may wait for it.
     pub(super) fn add_log_forwarder(&mut self, socket: OwnedFd, buffer: Option<usize>) -> io::Result<()> {
         self.add_client(socket, AttachedStreamSet { stdin: false, stdout: true, stderr: true })?;
@@ -224,14 +237,8 @@ impl StreamMultiplexer {
         if let Some(log) = &mut self.log {
             log.write(index, data);
         }
-        let kind = if index == 0 { frame::STDOUT } else { frame::STDERR };
         for client in &mut self.clients {
-            let wanted = if index == 0 { client.wants.stdout } else { client.wants.stderr };
-            if wanted && client.sheds.is_none_or(|most| client.waiting.len() + count <= most) {
-                client.waiting.extend(frame::header(kind, count));
-                client.waiting.extend(data);
-                client.flush();
-            }
+            client.send_output(index, data);
         }
         self.grown = true;
         true
@@ -333,6 +340,19 @@ impl StreamMultiplexer {
 }
 
 impl AttachedClient {
+    /// Sends a piece of stdout (0) or stderr (1), if the client wants it.
+    fn send_output(&mut self, index: usize, data: &[u8]) {
+        let kind = if index == 0 { frame::STDOUT } else { frame::STDERR };
+        let is_wanted = if index == 0 { self.wants.stdout } else { self.wants.stderr };
+        let has_room = self.sheds.is_none_or(|most| self.waiting.len() + data.len() <= most);
+
+        if is_wanted && has_room && !data.is_empty() {
+            self.waiting.extend(frame::header(kind, data.len()));
+            self.waiting.extend(data);
+            self.flush();
+        }
+    }
+
     fn flush(&mut self) {
         while !self.waiting.is_empty() && !self.gone {
             let (front, _) = self.waiting.as_slices();

@@ -228,7 +228,15 @@ pub enum SupervisorRequest {
     /// Reports (with [`SupervisorReply::Grown`]) that the log has grown, and closes the connection once it cannot grow any more.
     WatchLog,
     /// Attaches a new client, whose stream socket is sent along; see [`frame`](super::frame).
-    Attach(AttachedStreamSet),
+    Attach {
+        /// The client's streams.
+        #[serde(flatten)]
+        wants: AttachedStreamSet,
+        /// Whether the client reads the log first. Its stream then begins with the unfinished lines, which the log
+        /// lacks, and the reply is [`SupervisorReply::Attached`]. A supervisor of an earlier release does neither.
+        #[serde(default)]
+        continues_log: bool,
+    },
     /// Returns which pipes are the container's streams.
     Streams,
     /// Sets the terminal's size.
@@ -270,6 +278,11 @@ pub enum SupervisorReply {
     Refused {
         /// The error message.
         message: String,
+    },
+    /// A client was attached that continues the log.
+    Attached {
+        /// Records up to this time are only in the log; the client's stream has the rest.
+        log_end: Timestamp,
     },
     /// The command is running.
     Started {
@@ -463,6 +476,26 @@ mod tests {
         }
         drop(here);
         assert!(receive::<SupervisorReply>(&there).unwrap().is_none());
+    }
+
+    #[test]
+    fn attach_is_understood_across_releases() {
+        #[derive(Serialize, Deserialize)]
+        #[serde(tag = "op", rename_all = "snake_case")]
+        enum EarlierRequest {
+            Attach(AttachedStreamSet),
+        }
+
+        let (here, there) = pair();
+        let sent = AttachedStreamSet { stdin: true, stdout: false, stderr: true };
+
+        send(&here, &SupervisorRequest::Attach { wants: sent, continues_log: true }, &[]).unwrap();
+        let EarlierRequest::Attach(wants) = receive(&there).unwrap().unwrap().message;
+        assert_eq!(wants, sent);
+
+        send(&here, &EarlierRequest::Attach(sent), &[]).unwrap();
+        let received = receive(&there).unwrap().unwrap().message;
+        assert!(matches!(received, SupervisorRequest::Attach { wants, continues_log: false } if wants == sent));
     }
 
     #[test]

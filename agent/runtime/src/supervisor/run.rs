@@ -404,7 +404,11 @@ impl Supervisor {
                 self.connections[index].role = ConnectionRole::WatchesLog;
                 SupervisorReply::Done
             }
-            SupervisorRequest::Attach(wants) => match fds.pop() {
+            SupervisorRequest::Attach { wants, continues_log } => match fds.pop() {
+                Some(socket) if continues_log => match self.streaming.add_client_after_log(socket, wants) {
+                    Ok(log_end) => SupervisorReply::Attached { log_end },
+                    Err(error) => done(Err(error)),
+                },
                 Some(socket) => done(self.streaming.add_client(socket, wants)),
                 None => SupervisorReply::Refused { message: "the client's socket is missing".into() },
             },

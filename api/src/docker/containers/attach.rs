@@ -6,7 +6,7 @@ use axum::{
     extract::{Path, Request, State as With},
     response::Response,
 };
-use hoist_engine::{AttachOptions, AttachedStreams, Engine, LogOptions, LogStream, WaitCondition};
+use hoist_engine::{AttachOptions, AttachedStreams, Engine, JoinOptions, LogOptions, LogStream, WaitCondition};
 
 use crate::{
     ApiState,
@@ -105,17 +105,12 @@ impl RequestedStreams {
             stdout: self.stdout && self.stream,
             stderr: self.stderr && self.stream,
         };
-        let attached = match self.running {
-            true => state.engine.attach_running(id.as_str(), options).await?,
-            false => state.engine.attach(id.as_str(), options).await?,
-        };
-        let earlier = if self.logs && (self.stdout || self.stderr) {
-            let options = LogOptions {
-                stdout: self.stdout,
-                stderr: self.stderr,
-                until: Some(state.now()),
-                ..LogOptions::default()
-            };
+        let how = JoinOptions { must_run: self.running, continues_log: self.logs && (self.stdout || self.stderr) };
+        let (attached, log_end) = state.engine.join(id.as_str(), options, how).await?;
+
+        let earlier = if how.continues_log {
+            let options =
+                LogOptions { stdout: self.stdout, stderr: self.stderr, until: Some(log_end), ..LogOptions::default() };
             Some(state.engine.logs(id.as_str(), options).await?)
         } else {
             None
