@@ -1,6 +1,6 @@
 //! Jobs from the command line with a real daemon: queued, run, followed, ended, accounted.
 
-use crate::support::{self, TestHost, cluster::TestCluster, processors, wait_until};
+use crate::support::{self, TestHost, cluster::TestCluster, processors, relay, wait_until};
 
 #[test]
 fn job_run_follows_output_and_returns_the_exit_code() {
@@ -365,6 +365,21 @@ fn short_job_with_stdin_keeps_its_output_and_exit_code() {
     std::io::Write::write_all(&mut counting.stdin.take().unwrap(), b"one\ntwo\n").unwrap();
     let counted = counting.wait_with_output().unwrap();
     assert_eq!((counted.status.code(), String::from_utf8_lossy(&counted.stdout).trim()), (Some(0), "2"));
+}
+
+#[test]
+fn output_is_complete_if_its_streams_cannot_be_opened_at_once() {
+    let host = TestHost::new();
+    host.busybox();
+
+    for (job, flag, request) in [("1", "-i", "/attach?"), ("2", "--name=plain", "/logs?")] {
+        let wait_for_output = || assert!(wait_until(|| host.hoist(&["job", "logs", job]).stdout == "said\n"));
+        let args = ["job", "run", flag, "busybox", "sh", "-c", "echo said; cat; exit 7"];
+
+        let done = relay::fail_once(&host, &args, request, wait_for_output);
+        assert_eq!((done.code, done.stdout.as_str()), (7, "said\n"), "{request}: {}", done.stderr);
+        assert!(!done.stderr.contains("lost the streams"), "{request}: {}", done.stderr);
+    }
 }
 
 #[test]

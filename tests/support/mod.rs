@@ -9,6 +9,7 @@ pub mod lab_registry;
 pub mod logs;
 pub mod machines;
 pub mod postgres;
+pub mod relay;
 pub mod shop;
 pub mod site;
 pub mod slurm;

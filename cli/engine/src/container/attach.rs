@@ -14,31 +14,56 @@ use crate::container::{hints, path};
 /// Attaches to a running container. Exits with its exit code, or with 0 after detaching.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: AttachArgs) -> CommandResult {
-    let keys = DetachKeys::parse(args.detach_keys.as_deref())?;
-    let target = target(cx, &args.container).await?;
+    Attachment::open(cx, args).await?.run(cx).await
+}
+
+/// An open stream of a running container, of which nothing has been shown yet.
+pub struct Attachment {
+    stream: UpgradedConnection,
+    session: TerminalSession,
+    exit: PendingExit,
+}
+
+impl Attachment {
+    #[hoist_toolbox::boxed(local)]
+    pub async fn open(cx: &Context, args: AttachArgs) -> Result<Self, Failure> {
+        let keys = DetachKeys::parse(args.detach_keys.as_deref())?;
+        let target = target(cx, &args.container).await?;
+        check_running(&target, &args.container)?;
+        let stdin = !args.no_stdin && target.config.open_stdin;
+        terminal::check(target.config.tty, stdin)?;
+
+        let exit = PendingExit::register(cx, &target.id, "not-running").await?;
+        let options = AttachStreamOptions { logs: args.logs, running: true };
+        let (stream, content_type) = open(cx, &target, stdin, options, &args.detach_keys).await?;
+        resize(cx, &target).await;
+
+        let session = session(&target, content_type.as_deref(), stdin, args.sig_proxy, keys);
+        Ok(Self { stream, session, exit })
+    }
+
+    /// Passes on input and output. Returns the container's exit code, or 0 after detaching.
+    #[hoist_toolbox::boxed(local)]
+    pub async fn run(self, cx: &Context) -> CommandResult {
+        match self.session.run(cx, self.stream, &mut ()).await? {
+            SessionEnd::Detached => Ok(Exit::OK),
+            _ => self.exit.wait().await,
+        }
+    }
+}
+
+fn check_running(target: &ContainerInspectResponse, name: &str) -> Result<(), Failure> {
     if !target.state.running {
-        return Err(Failure::new(format!("container {} is not running", args.container))
-            .hint(format!("start it with: hoist start -a {}", args.container)));
+        return Err(Failure::new(format!("container {name} is not running"))
+            .hint(format!("start it with: hoist start -a {name}")));
     }
     if target.state.paused {
-        return Err(
-            Failure::new(format!("container {} is paused", args.container)).hint("unpause it with: hoist unpause")
-        );
+        return Err(Failure::new(format!("container {name} is paused")).hint("unpause it with: hoist unpause"));
     }
     if target.state.restarting {
-        return Err(Failure::new(format!("container {} is restarting", args.container)));
+        return Err(Failure::new(format!("container {name} is restarting")));
     }
-    let stdin = !args.no_stdin && target.config.open_stdin;
-    terminal::check(target.config.tty, stdin)?;
-    let exit = PendingExit::register(cx, &target.id, "not-running").await?;
-    let stream =
-        open(cx, &target, stdin, AttachStreamOptions { logs: args.logs, running: true }, &args.detach_keys).await?;
-    resize(cx, &target).await;
-    let session = session(&target, stream.1.as_deref(), stdin, args.sig_proxy, keys);
-    match session.run(cx, stream.0, &mut ()).await? {
-        SessionEnd::Detached => Ok(Exit::OK),
-        _ => exit.wait().await,
-    }
+    Ok(())
 }
 
 /// A wait that the daemon has begun, so that it gets the exit code even if the container is removed at once.

@@ -14,6 +14,12 @@ use crate::container::{hints, path};
 /// Shows a container's output.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
+    show(cx, open(cx, args).await?).await
+}
+
+/// Opens a container's log, and shows nothing of it yet.
+#[hoist_toolbox::boxed(local)]
+pub async fn open(cx: &Context, args: LogsArgs) -> Result<LogReader, Failure> {
     if args.tail != "all" && args.tail.parse::<i64>().is_err() {
         return Err(Failure::new(format!("invalid value {:?} for --tail: expected a number or all", args.tail)));
     }
@@ -30,11 +36,14 @@ pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
         is_multiplexed: container.as_ref().is_some_and(|container| !container.config.tty),
         ..LogRequest::of_container(id, &args.container, range)
     };
-    let mut log = match LogReader::open(cx, request).await {
-        Ok(log) => log,
-        Err(failure) => return Err(hints::containers(cx, failure, &args.container).await),
-    };
+    match LogReader::open(cx, request).await {
+        Ok(log) => Ok(log),
+        Err(failure) => Err(hints::containers(cx, failure, &args.container).await),
+    }
+}
 
+#[hoist_toolbox::boxed(local)]
+pub async fn show(cx: &Context, mut log: LogReader) -> CommandResult {
     if log.is_truncated() {
         cx.printer
             .warn("the oldest lines were removed by log rotation; to keep more, see --log-opt max-size and max-file");

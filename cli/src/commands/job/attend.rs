@@ -11,24 +11,15 @@ use std::{
 use hoist_cli_base::follow::{Outage, RECONNECT_TIMEOUT};
 use hoist_proto::spec::Job;
 use jiff::Timestamp;
-use tokio::{
-    io::AsyncWriteExt,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     change::job_exit_code,
-    combined_output::{TaskLogOptions, follow_all},
     follow, path,
     signals::{CaughtSignal, JobSignals},
+    streams::JobStreams,
 };
-use crate::{
-    CommandResult, Context, Exit,
-    args::container::{AttachArgs, LogsArgs},
-    commands::container::{self, attach},
-    failure::Failure,
-    stream::DetachKeys,
-};
+use crate::{CommandResult, Context, Exit, commands::container::attach, failure::Failure};
 
 /// How long to wait for a job to finish after its output has ended, before looking for another cause.
 const JOB_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,21 +30,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const ATTENDANCE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a command is connected to the streams of its job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JobStreams {
-    /// It shows the log of the first task.
-    Log,
-    LogsOfAllTasks,
-    /// It attaches to a program that is already running.
-    Attached {
-        has_input: bool,
-    },
-    /// The job's script waits for a line before it starts the program, so that no output has to come from the log,
-    /// which only holds text.
-    Piped,
-}
-
 /// A job that this command has just submitted.
 pub struct AttendedJob<'a> {
     cx: &'a Context,
@@ -62,6 +38,7 @@ pub struct AttendedJob<'a> {
     /// The container of the current attempt's first task.
     container: RefCell<Option<String>>,
     wait: Cell<Option<PendingEnd<'a>>>,
+    has_warned_of_delay: Cell<bool>,
 }
 
 type PendingEnd<'a> = Pin<Box<dyn Future<Output = Option<Job>> + 'a>>;
@@ -76,7 +53,14 @@ enum Shown {
 
 impl<'a> AttendedJob<'a> {
     pub fn new(cx: &'a Context, name: String, streams: JobStreams) -> Self {
-        Self { cx, name, streams, container: RefCell::default(), wait: Cell::default() }
+        Self {
+            cx,
+            name,
+            streams,
+            container: RefCell::default(),
+            wait: Cell::default(),
+            has_warned_of_delay: Cell::default(),
+        }
     }
 
     /// Follows the job to its end, and returns its exit code. The result of `on_start`, which gets the first
@@ -198,7 +182,21 @@ impl<'a> AttendedJob<'a> {
             Err(_) => return Ok(shown),
         };
 
-        let result = Box::pin(self.connect(container, streams, since)).await;
+        let name = &self.name;
+        let result = match Box::pin(streams.open(self.cx, container, since)).await {
+            Ok(open) => Box::pin(open.show(self.cx, name)).await,
+            Err(failure) if is_permanent(&failure) => Err(failure),
+            // Nothing was shown, so the next try begins at the same place. After an exit, it reads the log.
+            Err(failure) => {
+                let needs_process = streams != JobStreams::Log;
+                let has_exited = needs_process && (failure.status == Some(409) || is_running().await == Ok(false));
+                if !has_exited && since.is_none() {
+                    self.warn_of_delay(&failure);
+                }
+                return Ok(shown);
+            }
+        };
+
         let lost_at = match &result {
             Err(failure) if Outage::has_timed_out(failure) => Timestamp::now() - RECONNECT_TIMEOUT,
             _ => Timestamp::now(),
@@ -206,13 +204,14 @@ impl<'a> AttendedJob<'a> {
         let is_attached = matches!(streams, JobStreams::Attached { .. });
         match result {
             Err(failure) if failure.is_quiet() || is_output_closed() => return Err(failure),
-            // The container has exited since it was looked at.
-            Err(failure) if streams == JobStreams::Piped && failure.status == Some(409) => return Ok(shown),
-            Err(_) if is_attached && is_running().await == Ok(false) => return Ok(shown),
+            // The container was removed since it was looked at.
+            Err(failure) if is_permanent(&failure) && is_attached && is_running().await == Ok(false) => {
+                return Ok(shown);
+            }
             // The script would wait for its line forever.
             Err(failure) if is_permanent(&failure) && streams == JobStreams::Piped => return Err(failure),
             Err(failure) if is_permanent(&failure) => {
-                self.cx.printer.warn(format!("cannot show the output of job {}: {failure}", self.name));
+                self.cx.printer.warn(format!("cannot show the output of job {name}: {failure}"));
                 return Ok(Shown::All);
             }
             // The user may have detached.
@@ -222,7 +221,6 @@ impl<'a> AttendedJob<'a> {
         }
 
         if since.is_none() {
-            let name = &self.name;
             self.cx.printer.warn(format!(
                 "lost the streams of job {name}, and reconnecting; piped input ends here, and hoist job logs {name} has \
                  the exact output"
@@ -231,42 +229,12 @@ impl<'a> AttendedJob<'a> {
         Ok(Shown::Until(lost_at))
     }
 
-    async fn connect(&self, container: &str, streams: JobStreams, since: Option<Timestamp>) -> Result<(), Failure> {
-        let cx = self.cx;
-        let container = container.to_owned();
-        match streams {
-            JobStreams::Piped if since.is_none() => {
-                let target = attach::target(cx, &container).await?;
-                let options = attach::AttachStreamOptions { logs: true, running: true };
-                let (mut stream, kind) = attach::open(cx, &target, true, options, &None).await?;
-                // The session notices a connection that is already closed.
-                let _ = stream.write_all(b"\n").await.and(stream.flush().await);
-
-                let session = attach::session(&target, kind.as_deref(), true, false, DetachKeys::parse(None)?);
-                session.run(cx, stream, &mut ()).await.map(drop)
-            }
-            JobStreams::Attached { has_input } => {
-                let logs = since.is_none();
-                let args = AttachArgs { detach_keys: None, no_stdin: !has_input, sig_proxy: false, logs, container };
-                attach::run(cx, args).await.map(drop)
-            }
-            JobStreams::LogsOfAllTasks => {
-                let tail = if since.is_none() { "all" } else { "0" }.to_owned();
-                follow_all(cx, &self.name, &TaskLogOptions { tail, timestamps: false }).await
-            }
-            JobStreams::Log | JobStreams::Piped => {
-                if streams == JobStreams::Piped {
-                    // The script may still wait for its line; the end of its input releases it.
-                    let options = attach::AttachStreamOptions { logs: false, running: true };
-                    attach::open(cx, &attach::target(cx, &container).await?, true, options, &None).await?;
-                }
-
-                let since = since.map(|time| time.to_string());
-                let tail = "all".to_owned();
-                let args =
-                    LogsArgs { details: false, follow: true, since, until: None, tail, timestamps: false, container };
-                container::logs::run(cx, args).await.map(drop)
-            }
+    fn warn_of_delay(&self, failure: &Failure) {
+        if !self.has_warned_of_delay.replace(true) {
+            let name = &self.name;
+            self.cx.printer.warn(format!(
+                "cannot show the output of job {name} yet: {failure}; if it does not follow, see hoist job logs {name}"
+            ));
         }
     }
 

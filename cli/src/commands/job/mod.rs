@@ -35,6 +35,7 @@ mod signals;
 pub mod slurm;
 mod start_time;
 mod steps;
+mod streams;
 mod submit;
 mod transfer;
 mod usage;

@@ -3,11 +3,12 @@
 use hoist_proto::spec::SubmittedJob;
 
 use super::{
-    attend::{AttendedJob, JobStreams},
+    attend::AttendedJob,
     copy::{self, FetchPath},
     flags::{ResolvedJobFlags, resolve},
     forward::{self, PortForward},
     signals::JobSignals,
+    streams::JobStreams,
 };
 use crate::{
     CommandResult, Context, Exit,

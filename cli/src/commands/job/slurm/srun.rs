@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use super::{
     super::{
-        attend::{self, JobStreams},
+        attend,
         batch::COMMAND_SCRIPT_HEADER,
         enter,
         flags::{ResolvedJobFlags, resolve_script},
@@ -12,6 +12,7 @@ use super::{
         sbatch::SbatchOptions,
         script,
         signals::{CaughtSignal, JobSignals},
+        streams::JobStreams,
         submit::{follow_new, send},
     },
     submit::{check, use_slurm_environment, with_variables},

@@ -1,0 +1,64 @@
+//! Stands between a command and its daemon, and fails one request.
+
+use std::{
+    io::{self, Read, Write},
+    net::Shutdown,
+    os::unix::net::{UnixListener, UnixStream},
+    sync::Mutex,
+    thread,
+};
+
+use super::{CommandOutput, TestHost};
+
+const FAILURE: &[u8] =
+    b"HTTP/1.1 500 Internal Server Error\r\nConnection: close\r\nContent-Length: 18\r\n\r\n{\"message\":\"oops\"}";
+
+/// Runs `hoist`. Its first request that contains `marker` waits for `before_failure`, and then gets status 500.
+pub fn fail_once(host: &TestHost, args: &[&str], marker: &str, before_failure: impl FnOnce() + Send) -> CommandOutput {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("relay.sock");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let daemon = host.socket();
+
+    let pending = Mutex::new(Some(before_failure));
+    let must_fail = |request: &str| {
+        let due = pending.lock().unwrap().take_if(|_| request.contains(marker));
+        due.map(|before_failure| before_failure()).is_some()
+    };
+
+    let output = thread::scope(|scope| {
+        scope.spawn(|| {
+            while let Ok((client, _)) = listener.accept() {
+                let server = UnixStream::connect(&daemon).unwrap();
+                let (to_client, from_server) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+                scope.spawn(|| pass_answers(from_server, to_client));
+                scope.spawn(|| pass_requests(client, server, &must_fail));
+            }
+        });
+
+        let output = host.hoist(&[&["-H", &format!("unix://{}", socket.display())], args].concat());
+        rustix::net::shutdown(&listener, rustix::net::Shutdown::Both).unwrap();
+        output
+    });
+    assert!(pending.lock().unwrap().is_none(), "no request contained {marker}");
+    output
+}
+
+fn pass_requests(mut client: UnixStream, mut server: UnixStream, must_fail: &impl Fn(&str) -> bool) {
+    let mut buffer = [0; 16 << 10];
+    while let Ok(count @ 1..) = client.read(&mut buffer) {
+        if must_fail(&String::from_utf8_lossy(&buffer[..count])) {
+            client.write_all(FAILURE).unwrap();
+            break;
+        }
+        if server.write_all(&buffer[..count]).is_err() {
+            break;
+        }
+    }
+    let _ = server.shutdown(Shutdown::Write);
+}
+
+fn pass_answers(mut server: UnixStream, mut client: UnixStream) {
+    let _ = io::copy(&mut server, &mut client);
+    let _ = client.shutdown(Shutdown::Write);
+}
