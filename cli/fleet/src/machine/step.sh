@@ -55,8 +55,9 @@ is_late() {
     [ "$(uptime_seconds)" -ge "$deadline" ]
 }
 
+# A process holds its locks until its last thread has ended.
 is_alive() {
-    [ -n "$1" ] && [ -e "/proc/$1/exe" ]
+    [ -n "$1" ] && grep -qs '^State:[[:space:]]*[^[:space:]ZX]' "/proc/$1"/task/*/status
 }
 
 daemon_pid() {
