@@ -89,7 +89,10 @@ fn check_queue_needs_no_own_daemon(laptop: &Laptop) {
     // Other commands still go to the user's own daemon.
     assert_eq!(laptop.ann("hoist -H ssh://login ps -aq").ok(), "");
     assert_eq!(laptop.ann("job ls -aq").ok(), "1\n");
-    laptop.ann("ssh login 'kill $(cat /run/ann/hoist/hoist.pid)'").ok();
+
+    // The laptop shares this home. With a data root in it, `job` would start a daemon to look for the user's images.
+    let stop = "pid=$(cat /run/ann/hoist/hoist.pid); kill $pid; while test -e /proc/$pid/exe; do sleep 0.1; done";
+    laptop.ann(&format!("ssh login '{stop}'; rm -r ~/.local/share/hoist")).ok();
 }
 
 fn check_results_and_exit_code_return(laptop: &Laptop) {
