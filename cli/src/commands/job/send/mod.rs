@@ -197,7 +197,8 @@ fn check_size(files: &[LocalFile], max_bytes: u64) -> Result<(), Failure> {
 
     let largest = files::largest(files, LARGEST_SHOWN).into_iter();
     let largest: Vec<_> = largest.map(|(name, size)| format!("{name} ({})", format_bytes_binary(size))).collect();
-    let (size, limit) = (format_bytes_binary(size), format_bytes_binary(max_bytes));
+    let size = format_bytes_binary(size);
+    let limit = format_bytes_binary(max_bytes);
 
     Err(Failure::new(format!("it has {size}, but your send_size is {limit}"))
         .hint(format!("the largest entries: {}", largest.join(", ")))
