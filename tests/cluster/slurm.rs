@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt};
 
-use crate::support::{CommandOutput, HOIST, TestHost, run, wait_until};
+use crate::support::{CommandOutput, HOIST, TestHost, relay, run, wait_until};
 
 /// Returns one of Slurm's commands by its own name, as scripts and programs call it.
 fn slurm_link(host: &TestHost, name: &str) -> String {
@@ -41,6 +41,17 @@ fn script_runs_as_a_file_in_its_container() {
     let done = script(&host, "#!/usr/bin/nosuch\necho\n", &[]);
     assert!(done.code == 127 && done.stderr.contains("the image has no /usr/bin/nosuch"), "{}", done.stderr);
     assert_eq!(script(&host, "exit 5\n", &[]).code, 5, "without an interpreter it is one for sh");
+}
+
+#[test]
+fn srun_shows_all_output_if_its_first_try_to_attach_fails() {
+    let host = TestHost::new();
+    host.busybox();
+    let mut srun = host.command(&slurm_link(&host, "srun"));
+    srun.env("HOIST_IMAGE", "busybox").args(["sh", "-c", "echo said; exit 7"]);
+
+    let done = relay::fail_requests(&host, &mut srun, "/attach?", 1, || {});
+    assert_eq!((done.code, done.stdout.as_str()), (7, "said\n"), "{}", done.stderr);
 }
 
 #[test]

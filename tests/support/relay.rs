@@ -1,29 +1,41 @@
-//! Stands between a command and its daemon, and fails one request.
+//! Stands between a command and its daemon, and fails some requests.
 
 use std::{
     io::{self, Read, Write},
     net::Shutdown,
     os::unix::net::{UnixListener, UnixStream},
+    process::Command,
     sync::Mutex,
     thread,
 };
 
-use super::{CommandOutput, TestHost};
+use super::{CommandOutput, TestHost, run};
 
 const FAILURE: &[u8] =
     b"HTTP/1.1 500 Internal Server Error\r\nConnection: close\r\nContent-Length: 18\r\n\r\n{\"message\":\"oops\"}";
 
-/// Runs `hoist`. Its first request that contains `marker` waits for `before_failure`, and then gets status 500.
-pub fn fail_once(host: &TestHost, args: &[&str], marker: &str, before_failure: impl FnOnce() + Send) -> CommandOutput {
+/// Runs a command. Its first `count` requests that contain `marker` wait for `before_failure`, and then get status 500.
+pub fn fail_requests(
+    host: &TestHost,
+    command: &mut Command,
+    marker: &str,
+    count: usize,
+    before_failure: impl Fn() + Sync,
+) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("relay.sock");
     let listener = UnixListener::bind(&socket).unwrap();
     let daemon = host.socket();
 
-    let pending = Mutex::new(Some(before_failure));
+    let failed = Mutex::new(0);
     let must_fail = |request: &str| {
-        let due = pending.lock().unwrap().take_if(|_| request.contains(marker));
-        due.map(|before_failure| before_failure()).is_some()
+        let mut failed = failed.lock().unwrap();
+        let is_due = *failed < count && request.contains(marker);
+        if is_due {
+            before_failure();
+            *failed += 1;
+        }
+        is_due
     };
 
     let output = thread::scope(|scope| {
@@ -36,11 +48,11 @@ pub fn fail_once(host: &TestHost, args: &[&str], marker: &str, before_failure: i
             }
         });
 
-        let output = host.hoist(&[&["-H", &format!("unix://{}", socket.display())], args].concat());
+        let output = run(command.env("HOIST_HOST", format!("unix://{}", socket.display())));
         rustix::net::shutdown(&listener, rustix::net::Shutdown::Both).unwrap();
         output
     });
-    assert!(pending.lock().unwrap().is_none(), "no request contained {marker}");
+    assert!(*failed.lock().unwrap() > 0, "no request contained {marker}");
     output
 }
 

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     change::job_exit_code,
     follow, path,
+    retry::{RETRY_INTERVAL, RetryPeriod, is_permanent},
     signals::{CaughtSignal, JobSignals},
     streams::JobStreams,
 };
@@ -25,7 +26,8 @@ use crate::{CommandResult, Context, Exit, commands::container::attach, failure::
 const JOB_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The queue keeps the job of a command that cannot reach it for this long.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to ask for the output of a job that has ended. This is short, because its node may be lost.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// An open request does not move to a new leader, so it is replaced this often.
 const ATTENDANCE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,6 +51,13 @@ enum Shown {
     Nothing,
     Until(Timestamp),
     All,
+}
+
+/// How a try to show an attempt's output has ended.
+enum ShowOutcome {
+    Reached(Shown),
+    /// Nothing was shown, so the next try begins at the same place.
+    NotOpened(Failure),
 }
 
 impl<'a> AttendedJob<'a> {
@@ -143,7 +152,9 @@ impl<'a> AttendedJob<'a> {
                     if self.container.replace(Some(container.clone())).as_ref() != Some(&container) {
                         shown = Shown::Nothing;
                     }
-                    shown = self.show(&container, shown).await?;
+                    if let ShowOutcome::Reached(further) = self.show(&container, shown).await? {
+                        shown = further;
+                    }
                     last_contact = Instant::now();
                 }
                 Ok(None) => shown = Shown::All,
@@ -154,21 +165,32 @@ impl<'a> AttendedJob<'a> {
             }
 
             if let Some(job) = self.ended().await {
-                let container = self.container.borrow().clone();
-                if let Some(container) = container {
-                    self.show(&container, shown).await?;
-                }
+                self.show_rest(shown).await?;
                 return Ok(self.report(&job));
             }
         }
     }
 
+    /// Shows what is left of the output of a job that has ended, or says that it is missing.
+    async fn show_rest(&self, shown: Shown) -> Result<(), Failure> {
+        let Some(container) = self.container.borrow().clone() else { return Ok(()) };
+        let retries = RetryPeriod::begin(LAST_OUTPUT_TIMEOUT);
+
+        while let ShowOutcome::NotOpened(failure) = self.show(&container, shown).await? {
+            if let Err(failure) = retries.pause_after(failure).await {
+                self.warn_of_missing_output(&failure);
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Shows an attempt's output until it ends or the connection is lost.
-    async fn show(&self, container: &str, shown: Shown) -> Result<Shown, Failure> {
+    async fn show(&self, container: &str, shown: Shown) -> Result<ShowOutcome, Failure> {
         let since = match shown {
             Shown::Nothing => None,
             Shown::Until(time) => Some(time),
-            Shown::All => return Ok(shown),
+            Shown::All => return Ok(ShowOutcome::Reached(shown)),
         };
         let is_running = async || match attach::target(self.cx, container).await {
             // A requeue removes the container; a worker may then no longer ask about it.
@@ -179,21 +201,21 @@ impl<'a> AttendedJob<'a> {
             _ if self.streams == JobStreams::LogsOfAllTasks => self.streams,
             Ok(true) => self.streams,
             Ok(false) => JobStreams::Log,
-            Err(_) => return Ok(shown),
+            Err(failure) => return Ok(ShowOutcome::NotOpened(failure)),
         };
 
         let name = &self.name;
         let result = match Box::pin(streams.open(self.cx, container, since)).await {
             Ok(open) => Box::pin(open.show(self.cx, name)).await,
             Err(failure) if is_permanent(&failure) => Err(failure),
-            // Nothing was shown, so the next try begins at the same place. After an exit, it reads the log.
+            // After an exit, the next try reads the log.
             Err(failure) => {
                 let needs_process = streams != JobStreams::Log;
                 let has_exited = needs_process && (failure.status == Some(409) || is_running().await == Ok(false));
                 if !has_exited && since.is_none() {
                     self.warn_of_delay(&failure);
                 }
-                return Ok(shown);
+                return Ok(ShowOutcome::NotOpened(failure));
             }
         };
 
@@ -206,17 +228,19 @@ impl<'a> AttendedJob<'a> {
             Err(failure) if failure.is_quiet() || is_output_closed() => return Err(failure),
             // The container was removed since it was looked at.
             Err(failure) if is_permanent(&failure) && is_attached && is_running().await == Ok(false) => {
-                return Ok(shown);
+                return Ok(ShowOutcome::NotOpened(failure));
             }
             // The script would wait for its line forever.
             Err(failure) if is_permanent(&failure) && streams == JobStreams::Piped => return Err(failure),
             Err(failure) if is_permanent(&failure) => {
-                self.cx.printer.warn(format!("cannot show the output of job {name}: {failure}"));
-                return Ok(Shown::All);
+                self.warn_of_missing_output(&failure);
+                return Ok(ShowOutcome::Reached(Shown::All));
             }
             // The user may have detached.
-            Ok(()) if is_attached => return Ok(Shown::All),
-            Ok(()) if self.ended().await.is_some() || is_running().await == Ok(false) => return Ok(Shown::All),
+            Ok(()) if is_attached => return Ok(ShowOutcome::Reached(Shown::All)),
+            Ok(()) if self.ended().await.is_some() || is_running().await == Ok(false) => {
+                return Ok(ShowOutcome::Reached(Shown::All));
+            }
             Ok(()) | Err(_) => {}
         }
 
@@ -226,7 +250,11 @@ impl<'a> AttendedJob<'a> {
                  the exact output"
             ));
         }
-        Ok(Shown::Until(lost_at))
+        Ok(ShowOutcome::Reached(Shown::Until(lost_at)))
+    }
+
+    fn warn_of_missing_output(&self, failure: &Failure) {
+        self.cx.printer.warn(format!("cannot show the output of job {}: {failure}", self.name));
     }
 
     fn warn_of_delay(&self, failure: &Failure) {
@@ -273,11 +301,6 @@ pub async fn cancel(cx: &Context, job: &str) -> Result<(), Failure> {
         Err(_) => "the queue does not answer".to_owned(),
     };
     Err(Failure::new(format!("cannot cancel job {job}: {why}; try hoist job cancel {job}")))
-}
-
-/// Returns whether the same request would fail again. A worker that reaches no manager answers with 400.
-fn is_permanent(failure: &Failure) -> bool {
-    matches!(failure.status, Some(401..=404 | 501))
 }
 
 /// Returns whether the terminal or the reader of the output is gone.

@@ -1,12 +1,15 @@
 //! Follows the output of all tasks of a job, with the task's rank in front of each line.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use hoist_cli_base::follow::{LogRange, LogReader, LogRequest};
 use hoist_proto::spec::Task;
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::follow::{START_POLL_INTERVAL, tasks};
+use super::{
+    follow::{START_POLL_INTERVAL, tasks},
+    retry::RetryPeriod,
+};
 use crate::{Context, commands::compose::LineSplitter, failure::Failure};
 
 /// Options for the output.
@@ -14,6 +17,8 @@ use crate::{Context, commands::compose::LineSplitter, failure::Failure};
 pub struct TaskLogOptions {
     pub tail: String,
     pub timestamps: bool,
+    /// How long to try to list the tasks, and to open a log. A log that is open reconnects by itself.
+    pub open_timeout: Duration,
 }
 
 /// A line, and whether it was written to standard error.
@@ -31,7 +36,7 @@ pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Re
     let mut complete = false;
     loop {
         if !complete {
-            let tasks = tasks(cx, job).await?;
+            let tasks = RetryPeriod::begin(options.open_timeout).repeat(|| tasks(cx, job)).await?;
             for task in &tasks {
                 let Some(container) = task.status.followable_container().map(str::to_owned) else { continue };
                 if !labels.contains_key(&container) {
@@ -88,7 +93,8 @@ async fn read(
 ) -> Result<(), Failure> {
     let tail = Some(options.tail.clone());
     let range = LogRange { follow: true, timestamps: options.timestamps, tail, ..LogRange::default() };
-    let mut log = LogReader::open(cx, LogRequest::of_container(container, &format!("task {label}"), range)).await?;
+    let request = LogRequest::of_container(container, &format!("task {label}"), range);
+    let mut log = RetryPeriod::begin(options.open_timeout).repeat(|| LogReader::open(cx, request.clone())).await?;
 
     // Standard output and standard error can each have an incomplete line.
     let mut unfinished = [LineSplitter::default(), LineSplitter::default()];

@@ -34,7 +34,8 @@ pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
     }
     if args.follow && chosen.len() > 1 {
         let tail = if args.tail.starts_with('-') { "all".to_owned() } else { args.tail };
-        follow_all(cx, &args.job, &TaskLogOptions { tail, timestamps: args.timestamps }).await?;
+        let options = TaskLogOptions { tail, timestamps: args.timestamps, open_timeout: Duration::ZERO };
+        follow_all(cx, &args.job, &options).await?;
         return Ok(Exit::OK);
     }
     for task in &chosen {

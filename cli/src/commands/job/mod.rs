@@ -24,6 +24,7 @@ mod queue;
 mod request;
 mod request_variables;
 mod results;
+mod retry;
 mod sbatch;
 mod script;
 mod send;

@@ -1,7 +1,12 @@
 //! Connects a command to the streams of its job. Opening them is a step of its own: if it fails, no output has been
 //! shown and no input was read, so it can be repeated without loss.
 
-use hoist_cli_base::{client::UpgradedConnection, follow::LogReader};
+use std::time::Duration;
+
+use hoist_cli_base::{
+    client::UpgradedConnection,
+    follow::{LogReader, RECONNECT_TIMEOUT},
+};
 use jiff::Timestamp;
 use tokio::io::AsyncWriteExt;
 
@@ -51,10 +56,9 @@ impl JobStreams {
     ) -> Result<OpenJobStreams, Failure> {
         match self {
             Self::Log => open_log(cx, container, since).await,
-            Self::LogsOfAllTasks => {
-                let tail = if since.is_none() { "all" } else { "0" }.to_owned();
-                Ok(OpenJobStreams::LogsOfAllTasks(TaskLogOptions { tail, timestamps: false }))
-            }
+            // Some tasks' lines may be shown before another's log is open, so only that log can be tried again.
+            Self::LogsOfAllTasks if since.is_none() => Ok(logs_of_all_tasks("all", RECONNECT_TIMEOUT)),
+            Self::LogsOfAllTasks => Ok(logs_of_all_tasks("0", Duration::ZERO)),
             Self::Attached { has_input } => {
                 let logs = since.is_none();
                 let container = container.to_owned();
@@ -78,6 +82,10 @@ impl JobStreams {
             }
         }
     }
+}
+
+fn logs_of_all_tasks(tail: &str, open_timeout: Duration) -> OpenJobStreams {
+    OpenJobStreams::LogsOfAllTasks(TaskLogOptions { tail: tail.to_owned(), timestamps: false, open_timeout })
 }
 
 async fn open_log(cx: &Context, container: &str, since: Option<Timestamp>) -> Result<OpenJobStreams, Failure> {
