@@ -1,6 +1,6 @@
 //! Jobs from the command line with a real daemon: queued, run, followed, ended, accounted.
 
-use crate::support::{self, TestHost, cluster::TestCluster, processors, relay, wait_until};
+use crate::support::{self, TestHost, cluster::TestCluster, processors, wait_until};
 
 #[test]
 fn job_run_follows_output_and_returns_the_exit_code() {
@@ -365,56 +365,6 @@ fn short_job_with_stdin_keeps_its_output_and_exit_code() {
     std::io::Write::write_all(&mut counting.stdin.take().unwrap(), b"one\ntwo\n").unwrap();
     let counted = counting.wait_with_output().unwrap();
     assert_eq!((counted.status.code(), String::from_utf8_lossy(&counted.stdout).trim()), (Some(0), "2"));
-}
-
-#[test]
-fn output_is_complete_if_its_streams_cannot_be_opened_at_once() {
-    let host = TestHost::new();
-    host.busybox();
-
-    for (job, flag, request) in [("1", "-i", "/attach?"), ("2", "--name=plain", "/logs?")] {
-        let wait_for_output = || assert!(wait_until(|| host.hoist(&["job", "logs", job]).stdout == "said\n"));
-        let args = ["job", "run", flag, "busybox", "sh", "-c", "echo said; cat; exit 7"];
-
-        let done = relay::fail_requests(&host, host.command(support::HOIST).args(args), request, 1, wait_for_output);
-        assert_eq!((done.code, done.stdout.as_str()), (7, "said\n"), "{request}: {}", done.stderr);
-        assert!(!done.stderr.contains("lost the streams"), "{request}: {}", done.stderr);
-    }
-}
-
-#[test]
-fn output_of_several_tasks_is_complete_if_a_request_for_it_fails() {
-    let host = TestHost::new();
-    host.busybox();
-
-    for (job, request) in [("1", "/tasks"), ("2", "/logs?")] {
-        let wait_for_output = || assert!(wait_until(|| host.hoist(&["job", "logs", job]).stdout == "said\nsaid\n"));
-        let args = ["job", "run", "--tasks", "2", "busybox", "echo", "said"];
-
-        let done = relay::fail_requests(&host, host.command(support::HOIST).args(args), request, 1, wait_for_output);
-        let mut lines: Vec<&str> = done.stdout.lines().collect();
-        lines.sort_unstable();
-        assert_eq!((done.code, lines), (0, vec!["0: said", "1: said"]), "{request}: {}", done.stderr);
-    }
-}
-
-#[test]
-fn output_of_an_ended_job_is_asked_for_again_and_is_not_left_out_silently() {
-    let host = TestHost::new();
-    host.busybox();
-    let run_with_failures = |job, count| {
-        let wait_for_end = || assert!(wait_until(|| host.job_state(job) == "failed"));
-        let args = ["job", "run", "busybox", "sh", "-c", "echo said; exit 7"];
-        relay::fail_requests(&host, host.command(support::HOIST).args(args), "/containers/", count, wait_for_end)
-    };
-
-    // The first request fails before the command knows of the end, and the second one after it.
-    let done = run_with_failures("1", 2);
-    assert_eq!((done.code, done.stdout.as_str()), (7, "said\n"), "{}", done.stderr);
-
-    let done = run_with_failures("2", usize::MAX);
-    assert_eq!((done.code, done.stdout.as_str()), (7, ""), "{}", done.stderr);
-    assert!(done.stderr.contains("cannot show the output of job 2: oops"), "{}", done.stderr);
 }
 
 #[test]

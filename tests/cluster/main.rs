@@ -14,6 +14,7 @@ mod history;
 mod image_copies;
 mod image_distribution;
 mod images;
+mod job_output;
 mod job_users;
 mod jobs;
 mod lab;

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt};
 
-use crate::support::{CommandOutput, HOIST, TestHost, relay, run, wait_until};
+use crate::support::{CommandOutput, HOIST, TestHost, relay::Relay, run, wait_until};
 
 /// Returns one of Slurm's commands by its own name, as scripts and programs call it.
 fn slurm_link(host: &TestHost, name: &str) -> String {
@@ -50,7 +50,7 @@ fn srun_shows_all_output_if_its_first_try_to_attach_fails() {
     let mut srun = host.command(&slurm_link(&host, "srun"));
     srun.env("HOIST_IMAGE", "busybox").args(["sh", "-c", "echo said; exit 7"]);
 
-    let done = relay::fail_requests(&host, &mut srun, "/attach?", 1, || {});
+    let done = Relay::failing("/attach?").run(&host, &mut srun, || {});
     assert_eq!((done.code, done.stdout.as_str()), (7, "said\n"), "{}", done.stderr);
 }
 

@@ -1,7 +1,7 @@
 //! Stands between a command and its daemon, and fails some requests.
 
 use std::{
-    io::{self, Read, Write},
+    io::{Read, Write},
     net::Shutdown,
     os::unix::net::{UnixListener, UnixStream},
     process::Command,
@@ -14,53 +14,64 @@ use super::{CommandOutput, TestHost, run};
 const FAILURE: &[u8] =
     b"HTTP/1.1 500 Internal Server Error\r\nConnection: close\r\nContent-Length: 18\r\n\r\n{\"message\":\"oops\"}";
 
-/// Runs a command. Its first `count` requests that contain `marker` wait for `before_failure`, and then get status 500.
-pub fn fail_requests(
-    host: &TestHost,
-    command: &mut Command,
-    marker: &str,
-    count: usize,
-    before_failure: impl Fn() + Sync,
-) -> CommandOutput {
-    let dir = tempfile::tempdir().unwrap();
-    let socket = dir.path().join("relay.sock");
-    let listener = UnixListener::bind(&socket).unwrap();
-    let daemon = host.socket();
+pub struct Relay<'a> {
+    /// The first `failures` requests that contain this text get status 500.
+    pub request: &'a str,
+    pub failures: usize,
+    /// The first answer that contains this text breaks off after it.
+    pub cut_after: Option<&'a str>,
+}
 
-    let failed = Mutex::new(0);
-    let must_fail = |request: &str| {
-        let mut failed = failed.lock().unwrap();
-        let is_due = *failed < count && request.contains(marker);
-        if is_due {
-            before_failure();
-            *failed += 1;
-        }
-        is_due
-    };
+impl<'a> Relay<'a> {
+    pub fn failing(request: &'a str) -> Self {
+        Self { request, failures: 1, cut_after: None }
+    }
 
-    let output = thread::scope(|scope| {
-        scope.spawn(|| {
-            while let Ok((client, _)) = listener.accept() {
-                let server = UnixStream::connect(&daemon).unwrap();
-                let (to_client, from_server) = (client.try_clone().unwrap(), server.try_clone().unwrap());
-                scope.spawn(|| pass_answers(from_server, to_client));
-                scope.spawn(|| pass_requests(client, server, &must_fail));
+    /// Runs a command through the relay. A request that is to fail waits for `before_failure`.
+    pub fn run(self, host: &TestHost, command: &mut Command, before_failure: impl Fn() + Sync) -> CommandOutput {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("relay.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let daemon = host.socket();
+
+        let failed = Mutex::new(0);
+        let must_fail = |request: &str| {
+            let mut failed = failed.lock().unwrap();
+            let is_due = *failed < self.failures && request.contains(self.request);
+            if is_due {
+                before_failure();
+                *failed += 1;
             }
-        });
+            is_due
+        };
+        let pending_cut = Mutex::new(self.cut_after);
+        let must_cut = |answer: &str| pending_cut.lock().unwrap().take_if(|text| answer.contains(*text)).is_some();
 
-        let output = run(command.env("HOIST_HOST", format!("unix://{}", socket.display())));
-        rustix::net::shutdown(&listener, rustix::net::Shutdown::Both).unwrap();
+        let output = thread::scope(|scope| {
+            scope.spawn(|| {
+                while let Ok((client, _)) = listener.accept() {
+                    let server = UnixStream::connect(&daemon).unwrap();
+                    let (to_client, from_server) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+                    scope.spawn(|| pass_answers(from_server, to_client, &must_cut));
+                    scope.spawn(|| pass_requests(client, server, &must_fail));
+                }
+            });
+
+            let output = run(command.env("HOIST_HOST", format!("unix://{}", socket.display())));
+            rustix::net::shutdown(&listener, rustix::net::Shutdown::Both).unwrap();
+            output
+        });
+        assert!(*failed.lock().unwrap() > 0, "no request contained {}: {}", self.request, output.stderr);
         output
-    });
-    assert!(*failed.lock().unwrap() > 0, "no request contained {marker}");
-    output
+    }
 }
 
 fn pass_requests(mut client: UnixStream, mut server: UnixStream, must_fail: &impl Fn(&str) -> bool) {
     let mut buffer = [0; 16 << 10];
     while let Ok(count @ 1..) = client.read(&mut buffer) {
         if must_fail(&String::from_utf8_lossy(&buffer[..count])) {
-            client.write_all(FAILURE).unwrap();
+            // The command may have given up the request.
+            let _ = client.write_all(FAILURE);
             break;
         }
         if server.write_all(&buffer[..count]).is_err() {
@@ -70,7 +81,12 @@ fn pass_requests(mut client: UnixStream, mut server: UnixStream, must_fail: &imp
     let _ = server.shutdown(Shutdown::Write);
 }
 
-fn pass_answers(mut server: UnixStream, mut client: UnixStream) {
-    let _ = io::copy(&mut server, &mut client);
+fn pass_answers(mut server: UnixStream, mut client: UnixStream, must_cut: &impl Fn(&str) -> bool) {
+    let mut buffer = [0; 16 << 10];
+    while let Ok(count @ 1..) = server.read(&mut buffer) {
+        if client.write_all(&buffer[..count]).is_err() || must_cut(&String::from_utf8_lossy(&buffer[..count])) {
+            break;
+        }
+    }
     let _ = client.shutdown(Shutdown::Write);
 }

@@ -217,7 +217,7 @@ impl ControlApi {
             let quick = status.state == JobState::Running
                 && status.started.is_some_and(|started| now.duration_since(started) < SLOW_START_THRESHOLD);
             let reason = if quick { String::new() } else { status.reason };
-            Ok(JobStartProgress { state: status.state, reason, container })
+            Ok(JobStartProgress { state: status.state, reason, container, attempt: Some(status.attempts) })
         };
         let (mut now, mut watch) = self.inner.store.watch(look);
         loop {

@@ -612,4 +612,6 @@ pub struct JobStartProgress {
     pub reason: String,
     /// The container of the job's first task.
     pub container: Option<String>,
+    /// How often the job has been started.
+    pub attempt: Option<u32>,
 }

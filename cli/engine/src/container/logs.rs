@@ -14,12 +14,11 @@ use crate::container::{hints, path};
 /// Shows a container's output.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
-    show(cx, open(cx, args).await?).await
+    show(cx, &mut open(cx, args).await?).await
 }
 
-/// Opens a container's log, and shows nothing of it yet.
 #[hoist_toolbox::boxed(local)]
-pub async fn open(cx: &Context, args: LogsArgs) -> Result<LogReader, Failure> {
+async fn open(cx: &Context, args: LogsArgs) -> Result<LogReader, Failure> {
     if args.tail != "all" && args.tail.parse::<i64>().is_err() {
         return Err(Failure::new(format!("invalid value {:?} for --tail: expected a number or all", args.tail)));
     }
@@ -43,7 +42,7 @@ pub async fn open(cx: &Context, args: LogsArgs) -> Result<LogReader, Failure> {
 }
 
 #[hoist_toolbox::boxed(local)]
-pub async fn show(cx: &Context, mut log: LogReader) -> CommandResult {
+pub async fn show(cx: &Context, log: &mut LogReader) -> CommandResult {
     if log.is_truncated() {
         cx.printer
             .warn("the oldest lines were removed by log rotation; to keep more, see --log-opt max-size and max-file");

@@ -1,8 +1,9 @@
 //! Follows the output of all tasks of a job, with the task's rank in front of each line.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_cli_base::follow::{LogRange, LogReader, LogRequest};
+use hoist_docker::log_position::LogPosition;
 use hoist_proto::spec::Task;
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -12,38 +13,56 @@ use super::{
 };
 use crate::{Context, commands::compose::LineSplitter, failure::Failure};
 
+/// How far logs have been shown, by container.
+pub type LogPositions = BTreeMap<String, LogPosition>;
+
 /// Options for the output.
 #[derive(Debug, Clone)]
 pub struct TaskLogOptions {
     pub tail: String,
     pub timestamps: bool,
-    /// How long to try to list the tasks, and to open a log. A log that is open reconnects by itself.
+    /// How long to try to open a log, while the others are shown. A log that is open reconnects by itself.
     pub open_timeout: Duration,
 }
 
 /// A line, and whether it was written to standard error.
 struct TaskLogLine {
-    label: String,
+    log: Arc<TaskLog>,
     line: Vec<u8>,
     err: bool,
+    /// The log's position after this line.
+    position: Option<LogPosition>,
 }
 
-/// Follows all tasks until they have exited, including tasks that start later.
-pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Result<(), Failure> {
+struct TaskLog {
+    container: String,
+    label: String,
+}
+
+/// Follows all tasks until they have exited, including tasks that start later. After a failure, another call with the
+/// same `positions` continues with the next line of each log.
+pub async fn follow_all(
+    cx: &Context,
+    job: &str,
+    options: &TaskLogOptions,
+    positions: &mut LogPositions,
+) -> Result<(), Failure> {
     let (to, mut from) = mpsc::channel::<TaskLogLine>(256);
     let mut readers: JoinSet<Result<(), Failure>> = JoinSet::new();
     let mut labels: BTreeMap<String, String> = BTreeMap::new();
     let mut complete = false;
     loop {
         if !complete {
-            let tasks = RetryPeriod::begin(options.open_timeout).repeat(|| tasks(cx, job)).await?;
+            let tasks = tasks(cx, job).await?;
             for task in &tasks {
                 let Some(container) = task.status.followable_container().map(str::to_owned) else { continue };
                 if !labels.contains_key(&container) {
                     let label = label(task, &tasks);
                     labels.insert(container.clone(), label.clone());
-                    let (cx, options, to) = (cx.clone(), options.clone(), to.clone());
-                    readers.spawn(async move { read(&cx, &container, label, &options, &to).await });
+
+                    let after = positions.get(&container).copied();
+                    let log = Arc::new(TaskLog { container, label });
+                    readers.spawn(read(cx.clone(), log, after, options.clone(), to.clone()));
                 }
             }
             complete =
@@ -52,13 +71,13 @@ pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Re
         let width = labels.values().map(String::len).max().unwrap_or(0);
         if complete && readers.is_empty() {
             while let Ok(said) = from.try_recv() {
-                show(cx, &said, width)?;
+                show(cx, &said, width, positions)?;
             }
             return Ok(());
         }
         tokio::select! {
             biased;
-            Some(said) = from.recv() => show(cx, &said, width)?,
+            Some(said) = from.recv() => show(cx, &said, width, positions)?,
             Some(done) = readers.join_next() => done.map_err(|error| Failure::from_error(&error))??,
             () = tokio::time::sleep(START_POLL_INTERVAL), if !complete => {}
         }
@@ -77,36 +96,41 @@ pub fn label(task: &Task, all: &[Task]) -> String {
     }
 }
 
-fn show(cx: &Context, said: &TaskLogLine, width: usize) -> Result<(), Failure> {
-    let mut out = format!("{:>width$}: ", said.label).into_bytes();
+fn show(cx: &Context, said: &TaskLogLine, width: usize, positions: &mut LogPositions) -> Result<(), Failure> {
+    positions.extend(said.position.map(|position| (said.log.container.clone(), position)));
+
+    let mut out = format!("{:>width$}: ", said.log.label).into_bytes();
     out.extend_from_slice(&said.line);
     out.push(b'\n');
     if said.err { cx.printer.raw_err(&out) } else { cx.printer.raw(&out) }
 }
 
 async fn read(
-    cx: &Context,
-    container: &str,
-    label: String,
-    options: &TaskLogOptions,
-    to: &mpsc::Sender<TaskLogLine>,
+    cx: Context,
+    log: Arc<TaskLog>,
+    after: Option<LogPosition>,
+    options: TaskLogOptions,
+    to: mpsc::Sender<TaskLogLine>,
 ) -> Result<(), Failure> {
     let tail = Some(options.tail.clone());
     let range = LogRange { follow: true, timestamps: options.timestamps, tail, ..LogRange::default() };
-    let request = LogRequest::of_container(container, &format!("task {label}"), range);
-    let mut log = RetryPeriod::begin(options.open_timeout).repeat(|| LogReader::open(cx, request.clone())).await?;
+    let request =
+        LogRequest { after, ..LogRequest::of_container(&log.container, &format!("task {}", log.label), range) };
+    let mut reader = RetryPeriod::begin(options.open_timeout).repeat(|| LogReader::open(&cx, request.clone())).await?;
 
     // Standard output and standard error can each have an incomplete line.
     let mut unfinished = [LineSplitter::default(), LineSplitter::default()];
-    while let Some(piece) = log.next().await? {
+    while let Some(piece) = reader.next().await? {
         for line in unfinished[usize::from(piece.is_stderr)].push(&piece.bytes) {
             // Sending fails only if the receiver was dropped, in which case this task ends too.
-            let _ = to.send(TaskLogLine { label: label.clone(), line, err: piece.is_stderr }).await;
+            let _ = to
+                .send(TaskLogLine { log: log.clone(), line, err: piece.is_stderr, position: reader.position() })
+                .await;
         }
     }
     for (err, lines) in [false, true].into_iter().zip(&mut unfinished) {
         if let Some(line) = lines.finish() {
-            let _ = to.send(TaskLogLine { label: label.clone(), line, err }).await;
+            let _ = to.send(TaskLogLine { log: log.clone(), line, err, position: reader.position() }).await;
         }
     }
     Ok(())

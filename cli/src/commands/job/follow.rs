@@ -5,7 +5,7 @@ use std::time::Duration;
 use hoist_proto::spec::{JobStartProgress, Task};
 
 use super::{
-    combined_output::{TaskLogOptions, follow_all, label},
+    combined_output::{LogPositions, TaskLogOptions, follow_all, label},
     path,
 };
 use crate::{
@@ -35,9 +35,11 @@ pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
     if args.follow && chosen.len() > 1 {
         let tail = if args.tail.starts_with('-') { "all".to_owned() } else { args.tail };
         let options = TaskLogOptions { tail, timestamps: args.timestamps, open_timeout: Duration::ZERO };
-        follow_all(cx, &args.job, &options).await?;
+        follow_all(cx, &args.job, &options, &mut LogPositions::new()).await?;
         return Ok(Exit::OK);
     }
+
+    let mut exit = Exit::OK;
     for task in &chosen {
         if chosen.len() > 1 {
             let several = tasks.iter().any(|other| other.service != task.service);
@@ -56,9 +58,16 @@ pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
             timestamps: args.timestamps,
             container,
         };
-        container::logs::run(cx, logs).await?;
+        match container::logs::run(cx, logs).await {
+            // The other tasks may be on other nodes.
+            Err(failure) if chosen.len() > 1 && failure.status.is_some() => {
+                cx.printer.failure(&failure);
+                exit = Exit(failure.code);
+            }
+            shown => _ = shown?,
+        }
     }
-    Ok(Exit::OK)
+    Ok(exit)
 }
 
 /// `hoist job attach`
@@ -88,15 +97,20 @@ pub async fn tasks(cx: &Context, job: &str) -> Result<Vec<Task>, Failure> {
     Ok(cx.client.get(format!("{}/tasks", path(job))).read().await?)
 }
 
+/// Waits for the job's start, and returns the container of its first task, unless it has ended without one.
+pub async fn until_started(cx: &Context, job: &str) -> Result<Option<String>, Failure> {
+    Ok(start_progress(cx, job).await?.container)
+}
+
 /// Waits until the job's first task has a container or the job has ended. Prints the reason for waiting when it
 /// changes.
-pub async fn until_started(cx: &Context, job: &str) -> Result<Option<String>, Failure> {
+pub async fn start_progress(cx: &Context, job: &str) -> Result<JobStartProgress, Failure> {
     let mut told = String::new();
     loop {
         let asked = cx.client.get(format!("{}/start", path(job))).query("reason", &told);
         let started: JobStartProgress = asked.read().await?;
         if started.container.is_some() || started.state.is_final() {
-            return Ok(started.container);
+            return Ok(started);
         }
         told = started.reason;
         cx.printer.say(format!("job {job} {told}"));

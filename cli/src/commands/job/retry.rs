@@ -7,6 +7,8 @@ use tokio::time::{Instant, sleep};
 use crate::failure::Failure;
 
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long to try to open a log. This is short, because its node may be lost.
+pub const LOG_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns whether the same request would fail again. A worker that reaches no manager answers with 400.
 pub fn is_permanent(failure: &Failure) -> bool {

@@ -1,19 +1,21 @@
 //! Connects a command to the streams of its job. Opening them is a step of its own: if it fails, no output has been
 //! shown and no input was read, so it can be repeated without loss.
 
-use std::time::Duration;
-
 use hoist_cli_base::{
     client::UpgradedConnection,
-    follow::{LogReader, RECONNECT_TIMEOUT},
+    follow::{LogRange, LogReader, LogRequest},
+    format::time,
 };
 use jiff::Timestamp;
 use tokio::io::AsyncWriteExt;
 
-use super::combined_output::{TaskLogOptions, follow_all};
+use super::{
+    combined_output::{LogPositions, TaskLogOptions, follow_all},
+    retry::LOG_OPEN_TIMEOUT,
+};
 use crate::{
     Context,
-    args::container::{AttachArgs, LogsArgs},
+    args::container::AttachArgs,
     commands::container::{
         attach::{self, AttachStreamOptions, Attachment},
         logs,
@@ -39,26 +41,29 @@ pub enum JobStreams {
 
 /// Streams of which nothing has been shown yet.
 pub enum OpenJobStreams {
-    Log(Box<LogReader>),
+    Log {
+        container: String,
+        reader: Box<LogReader>,
+    },
     /// Each task's log is opened when the task starts.
-    LogsOfAllTasks(TaskLogOptions),
+    LogsOfAllTasks,
     Attached(Box<Attachment>),
     Piped(UpgradedConnection, TerminalSession),
 }
 
 impl JobStreams {
-    /// Opens the streams of the first task's container. `since` leaves out the output that was already shown.
+    /// Opens the streams of the first task's container. `since` and `positions` leave out what was already shown.
     pub async fn open(
         self,
         cx: &Context,
+        job: &str,
         container: &str,
         since: Option<Timestamp>,
+        positions: &LogPositions,
     ) -> Result<OpenJobStreams, Failure> {
         match self {
-            Self::Log => open_log(cx, container, since).await,
-            // Some tasks' lines may be shown before another's log is open, so only that log can be tried again.
-            Self::LogsOfAllTasks if since.is_none() => Ok(logs_of_all_tasks("all", RECONNECT_TIMEOUT)),
-            Self::LogsOfAllTasks => Ok(logs_of_all_tasks("0", Duration::ZERO)),
+            Self::Log => open_log(cx, job, container, since, positions).await,
+            Self::LogsOfAllTasks => Ok(OpenJobStreams::LogsOfAllTasks),
             Self::Attached { has_input } => {
                 let logs = since.is_none();
                 let container = container.to_owned();
@@ -78,35 +83,42 @@ impl JobStreams {
                 let options = AttachStreamOptions { logs: false, running: true };
                 attach::open(cx, &attach::target(cx, container).await?, true, options, &None).await?;
 
-                open_log(cx, container, since).await
+                open_log(cx, job, container, since, positions).await
             }
         }
     }
 }
 
-fn logs_of_all_tasks(tail: &str, open_timeout: Duration) -> OpenJobStreams {
-    OpenJobStreams::LogsOfAllTasks(TaskLogOptions { tail: tail.to_owned(), timestamps: false, open_timeout })
-}
+async fn open_log(
+    cx: &Context,
+    job: &str,
+    container: &str,
+    since: Option<Timestamp>,
+    positions: &LogPositions,
+) -> Result<OpenJobStreams, Failure> {
+    let since = since.map(|since| time::parse("since", &since.to_string())).transpose()?;
+    let range = LogRange { follow: true, since, ..LogRange::default() };
+    let after = positions.get(container).copied();
+    let request = LogRequest { after, ..LogRequest::of_container(container, &format!("job {job}"), range) };
 
-async fn open_log(cx: &Context, container: &str, since: Option<Timestamp>) -> Result<OpenJobStreams, Failure> {
-    let args = LogsArgs {
-        details: false,
-        follow: true,
-        since: since.map(|time| time.to_string()),
-        until: None,
-        tail: "all".to_owned(),
-        timestamps: false,
-        container: container.to_owned(),
-    };
-    Ok(OpenJobStreams::Log(Box::new(logs::open(cx, args).await?)))
+    let reader = Box::new(LogReader::open(cx, request).await?);
+    Ok(OpenJobStreams::Log { container: container.to_owned(), reader })
 }
 
 impl OpenJobStreams {
-    /// Shows the output and passes on the input, until they end.
-    pub async fn show(self, cx: &Context, job: &str) -> Result<(), Failure> {
+    /// Shows the output and passes on the input, until they end. `positions` follow the lines of logs.
+    pub async fn show(self, cx: &Context, job: &str, positions: &mut LogPositions) -> Result<(), Failure> {
         match self {
-            Self::Log(log) => logs::show(cx, *log).await.map(drop),
-            Self::LogsOfAllTasks(options) => follow_all(cx, job, &options).await,
+            Self::Log { container, mut reader } => {
+                let shown = logs::show(cx, &mut reader).await;
+                positions.extend(reader.position().map(|position| (container, position)));
+                shown.map(drop)
+            }
+            Self::LogsOfAllTasks => {
+                let options =
+                    TaskLogOptions { tail: "all".to_owned(), timestamps: false, open_timeout: LOG_OPEN_TIMEOUT };
+                follow_all(cx, job, &options, positions).await
+            }
             Self::Attached(attachment) => attachment.run(cx).await.map(drop),
             Self::Piped(mut stream, session) => {
                 // The session notices a connection that is already closed.
