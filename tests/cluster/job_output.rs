@@ -6,6 +6,8 @@ use std::{
     process::{Command, Stdio},
 };
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::support::{HOIST, TestHost, relay::Relay, wait_until};
 
 /// Words of a job's script that wait until the test calls [`release`].
@@ -18,10 +20,13 @@ fn host_with_image() -> TestHost {
     host
 }
 
+fn gate_mount(host: &TestHost) -> String {
+    format!("{}:/gate", host.path().join("gate").display())
+}
+
 fn job_run(host: &TestHost, job: &str, flags: &[&str], script: &str) -> Command {
-    let mount = format!("{}:/gate", host.path().join("gate").display());
     let mut command = host.command(HOIST);
-    command.args(["job", "run", "-v", &mount, "-e", &format!("GATE={job}")]).args(flags);
+    command.args(["job", "run", "-v", &gate_mount(host), "-e", &format!("GATE={job}")]).args(flags);
     command.args(["busybox", "sh", "-c", script]);
     command
 }
@@ -89,10 +94,10 @@ fn log_that_could_not_reconnect_continues_with_its_next_line() {
 #[test]
 fn output_of_an_ended_job_is_asked_for_again_and_is_not_left_out_silently() {
     let host = host_with_image();
-    let run_with_failures = |job, failures| {
+    let run_with_failures = |job, faults| {
         let mut command = job_run(&host, job, &[], "echo said; exit 7");
         let wait_for_end = || assert!(wait_until(|| host.job_state(job) == "failed"));
-        Relay { failures, ..Relay::failing("/containers/") }.run(&host, &mut command, wait_for_end)
+        Relay { faults, ..Relay::failing("/containers/") }.run(&host, &mut command, wait_for_end)
     };
 
     // The first request fails before the command knows of the end, and the second one after it.
@@ -141,6 +146,73 @@ fn attempts_whose_output_is_gone_are_named() {
     let done = Relay::failing("/containers/").run(&host, &mut command, wait_for_end);
     assert_eq!((done.code, done.stdout.as_str()), (5, "try 3\n"), "{}", done.stderr);
     assert!(done.stderr.contains("output of attempts 1, 2 of job 1 may be missing"), "{}", done.stderr);
+}
+
+#[test]
+fn tasks_of_a_later_attempt_are_not_taken_for_those_of_an_earlier_one() {
+    let host = host_with_image();
+    let script = format!("echo try $HOIST_JOB_ATTEMPT; {WAIT_FOR_RELEASE}; [ $HOIST_JOB_ATTEMPT = 2 ]");
+    let mut command = job_run(&host, "1", &["--tasks", "2", "--retries", "1"], &script);
+
+    let done = Relay::delaying("/tasks").run(&host, &mut command, || {
+        release(&host, "1");
+        assert!(wait_until(|| host.job_state("1") == "completed"));
+    });
+    assert_eq!((done.code, sorted_lines(&done.stdout)), (0, vec!["0: try 2", "1: try 2"]), "{}", done.stderr);
+    assert!(done.stderr.contains("output of attempt 1 of job 1 may be missing"), "{}", done.stderr);
+}
+
+#[test]
+fn stream_that_has_closed_before_the_exit_is_not_taken_for_complete() {
+    let mut host = host_with_image();
+    let script = format!("echo first; {WAIT_FOR_RELEASE}; echo second");
+    let mut srun = host.command(HOIST);
+    srun.env("HOIST_IMAGE", "busybox").env("GATE", "2");
+    srun.args(["srun", &format!("--container-mounts={}", gate_mount(&host)), "sh", "-c", &script]);
+
+    for (job, mut command) in [("1", job_run(&host, "1", &["-i"], &script)), ("2", srun)] {
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut stdout = BufReader::new(child.stdout.take().unwrap());
+        stdout.read_line(&mut String::new()).unwrap();
+
+        // The command only notices the closed stream when the job has ended.
+        kill_process(Pid::from_child(&child), Signal::STOP).unwrap();
+        host.restart_with(&[]);
+        release(&host, job);
+        let has_ended = wait_until(|| host.job_state(job) == "completed");
+        kill_process(Pid::from_child(&child), Signal::CONT).unwrap();
+
+        let done = child.wait_with_output().unwrap();
+        let said = String::from_utf8_lossy(&done.stderr);
+        assert!(has_ended && done.status.success(), "{said}");
+        assert!(said.contains(&format!("lost the streams of job {job}")), "{said}");
+    }
+}
+
+#[test]
+fn stream_that_breaks_alone_is_opened_again() {
+    let host = host_with_image();
+    let mut command = job_run(&host, "1", &["-i"], &format!("echo first; {WAIT_FOR_RELEASE}"));
+    // Only the second request to attach leaves out the earlier output.
+    let relay = Relay { cut_after: Some("first\n"), ..Relay::delaying("/attach?stream=1&running=1") };
+
+    let done = relay.run(&host, &mut command, || release(&host, "1"));
+    assert_eq!((done.code, done.stdout.as_str()), (0, "first\n"), "{}", done.stderr);
+    assert!(done.stderr.contains("lost the streams of job 1"), "{}", done.stderr);
+}
+
+#[test]
+fn detaching_says_that_the_command_still_waits() {
+    let host = host_with_image();
+    let detach = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/detach.py");
+    let script = format!("echo keys-please; {WAIT_FOR_RELEASE}; exit 3");
+    let mut command = host.command("python3");
+    command.args([detach, "keys-please", "\\x10\\x11", HOIST]);
+    command.args(["job", "run", "-it", "-v", &gate_mount(&host), "-e", "GATE=1", "busybox", "sh", "-c", &script]);
+
+    let done = Relay::delaying("/jobs/1/wait").run(&host, &mut command, || release(&host, "1")).ok();
+    assert!(done.contains("detached from job 1, and waiting for its end"), "{done}");
+    assert!(done.contains("ended with 3"), "{done}");
 }
 
 #[test]

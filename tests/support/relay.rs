@@ -1,4 +1,4 @@
-//! Stands between a command and its daemon, and fails some requests.
+//! Stands between a command and its daemon, and fails or delays some requests.
 
 use std::{
     io::{Read, Write},
@@ -14,35 +14,46 @@ use super::{CommandOutput, TestHost, run};
 const FAILURE: &[u8] =
     b"HTTP/1.1 500 Internal Server Error\r\nConnection: close\r\nContent-Length: 18\r\n\r\n{\"message\":\"oops\"}";
 
+#[derive(PartialEq)]
+pub enum Fault {
+    Status500,
+    Delay,
+}
+
 pub struct Relay<'a> {
-    /// The first `failures` requests that contain this text get status 500.
+    /// The first `faults` requests that contain this text meet the fault.
     pub request: &'a str,
-    pub failures: usize,
+    pub faults: usize,
+    pub fault: Fault,
     /// The first answer that contains this text breaks off after it.
     pub cut_after: Option<&'a str>,
 }
 
 impl<'a> Relay<'a> {
     pub fn failing(request: &'a str) -> Self {
-        Self { request, failures: 1, cut_after: None }
+        Self { request, faults: 1, fault: Fault::Status500, cut_after: None }
     }
 
-    /// Runs a command through the relay. A request that is to fail waits for `before_failure`.
-    pub fn run(self, host: &TestHost, command: &mut Command, before_failure: impl Fn() + Sync) -> CommandOutput {
+    pub fn delaying(request: &'a str) -> Self {
+        Self { fault: Fault::Delay, ..Self::failing(request) }
+    }
+
+    /// Runs a command through the relay. A request that meets the fault first waits for `meanwhile`.
+    pub fn run(self, host: &TestHost, command: &mut Command, meanwhile: impl Fn() + Sync) -> CommandOutput {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("relay.sock");
         let listener = UnixListener::bind(&socket).unwrap();
         let daemon = host.socket();
 
-        let failed = Mutex::new(0);
+        let faults = Mutex::new(0);
         let must_fail = |request: &str| {
-            let mut failed = failed.lock().unwrap();
-            let is_due = *failed < self.failures && request.contains(self.request);
+            let mut faults = faults.lock().unwrap();
+            let is_due = *faults < self.faults && request.contains(self.request);
             if is_due {
-                before_failure();
-                *failed += 1;
+                meanwhile();
+                *faults += 1;
             }
-            is_due
+            is_due && self.fault == Fault::Status500
         };
         let pending_cut = Mutex::new(self.cut_after);
         let must_cut = |answer: &str| pending_cut.lock().unwrap().take_if(|text| answer.contains(*text)).is_some();
@@ -61,7 +72,7 @@ impl<'a> Relay<'a> {
             rustix::net::shutdown(&listener, rustix::net::Shutdown::Both).unwrap();
             output
         });
-        assert!(*failed.lock().unwrap() > 0, "no request contained {}: {}", self.request, output.stderr);
+        assert!(*faults.lock().unwrap() > 0, "no request contained {}: {}", self.request, output.stderr);
         output
     }
 }

@@ -8,13 +8,17 @@ use hoist_cli_base::{
     stream::{DetachKeys, SessionEnd, SessionProtocol, TerminalSession, terminal},
 };
 use hoist_docker::dto::container::{ContainerInspectResponse, ContainerWaitResponse};
+use tokio::io::AsyncWriteExt;
 
 use crate::container::{hints, path};
 
 /// Attaches to a running container. Exits with its exit code, or with 0 after detaching.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: AttachArgs) -> CommandResult {
-    Attachment::open(cx, args).await?.run(cx).await
+    match Attachment::open(cx, args).await?.run(cx).await? {
+        AttachmentEnd::Detached => Ok(Exit::OK),
+        AttachmentEnd::Closed(exit) => exit.wait().await,
+    }
 }
 
 /// An open stream of a running container, of which nothing has been shown yet.
@@ -22,6 +26,12 @@ pub struct Attachment {
     stream: UpgradedConnection,
     session: TerminalSession,
     exit: PendingExit,
+}
+
+pub enum AttachmentEnd {
+    Detached,
+    /// A stream closes in the same way with its container and with its connection. Only the exit tells them apart.
+    Closed(PendingExit),
 }
 
 impl Attachment {
@@ -42,12 +52,17 @@ impl Attachment {
         Ok(Self { stream, session, exit })
     }
 
-    /// Passes on input and output. Returns the container's exit code, or 0 after detaching.
+    /// Sends input ahead of the user's. If the connection is closed, [`Self::run`] notices it.
+    pub async fn send(&mut self, input: &[u8]) {
+        let _ = self.stream.write_all(input).await.and(self.stream.flush().await);
+    }
+
+    /// Passes on input and output.
     #[hoist_toolbox::boxed(local)]
-    pub async fn run(self, cx: &Context) -> CommandResult {
+    pub async fn run(self, cx: &Context) -> Result<AttachmentEnd, Failure> {
         match self.session.run(cx, self.stream, &mut ()).await? {
-            SessionEnd::Detached => Ok(Exit::OK),
-            _ => self.exit.wait().await,
+            SessionEnd::Detached => Ok(AttachmentEnd::Detached),
+            _ => Ok(AttachmentEnd::Closed(self.exit)),
         }
     }
 }
@@ -67,7 +82,7 @@ fn check_running(target: &ContainerInspectResponse, name: &str) -> Result<(), Fa
 }
 
 /// A wait that the daemon has begun, so that it gets the exit code even if the container is removed at once.
-pub(super) struct PendingExit(JsonLines);
+pub struct PendingExit(JsonLines);
 
 impl PendingExit {
     /// Returns when the daemon has sent the headers of its response, which it does once the wait has begun.
@@ -75,7 +90,7 @@ impl PendingExit {
         Ok(Self(cx.client.post(path(id, "wait")).query("condition", condition).lines().await?))
     }
 
-    pub(super) async fn wait(mut self) -> CommandResult {
+    pub async fn wait(mut self) -> CommandResult {
         let lost = || Failure::new("lost the connection while waiting for the container to exit");
         exit_code_of(self.0.next::<ContainerWaitResponse>().await?.ok_or_else(lost)?)
     }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     change::job_exit_code,
-    end_wait::{JOB_FINISH_TIMEOUT, JobEndWait},
+    end_wait::JobEndWait,
     follow::{self, START_POLL_INTERVAL},
     output::JobOutput,
     path,
@@ -23,6 +23,8 @@ const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// An open request does not move to a new leader, so it is replaced this often.
 const ATTENDANCE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest pause between two looks for a new attempt.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A job that this command has just submitted.
 pub struct AttendedJob<'a> {
@@ -126,7 +128,7 @@ impl<'a> AttendedJob<'a> {
                         pause = START_POLL_INTERVAL;
                     }
 
-                    output.show(&mut end).await?;
+                    output.show().await?;
                     last_contact = Instant::now();
                 }
                 Err(failure) if is_permanent(&failure) || last_contact.elapsed() > OUTAGE_TIMEOUT => {
@@ -136,11 +138,11 @@ impl<'a> AttendedJob<'a> {
             }
 
             if let Some(job) = end.within(pause).await {
-                output.finish(&job, &mut end).await?;
+                output.finish(&job).await?;
                 return Ok(self.report(&job));
             }
             // The next attempt often follows at once, but a user who has detached may wait for hours.
-            pause = JOB_FINISH_TIMEOUT.min(pause * 2);
+            pause = MAX_POLL_INTERVAL.min(pause * 2);
         }
     }
 

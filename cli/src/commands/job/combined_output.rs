@@ -25,6 +25,22 @@ pub struct TaskLogOptions {
     pub open_timeout: Duration,
 }
 
+/// A job lists only the tasks of its latest attempt, which can change at any time.
+pub enum FollowedAttempt {
+    Any,
+    /// The attempt that has this container.
+    With(String),
+}
+
+impl FollowedAttempt {
+    fn owns(&self, tasks: &[Task]) -> bool {
+        match self {
+            Self::Any => true,
+            Self::With(container) => tasks.iter().any(|task| task.status.container_id.as_ref() == Some(container)),
+        }
+    }
+}
+
 /// A line, and whether it was written to standard error.
 struct TaskLogLine {
     log: Arc<TaskLog>,
@@ -40,10 +56,11 @@ struct TaskLog {
 }
 
 /// Follows all tasks until they have exited, including tasks that start later. After a failure, another call with the
-/// same `positions` continues with the next line of each log.
+/// same `positions` continues with the next line of each log. What is gone for good is reported after the other logs.
 pub async fn follow_all(
     cx: &Context,
     job: &str,
+    attempt: &FollowedAttempt,
     options: &TaskLogOptions,
     positions: &mut LogPositions,
 ) -> Result<(), Failure> {
@@ -51,9 +68,15 @@ pub async fn follow_all(
     let mut readers: JoinSet<Result<(), Failure>> = JoinSet::new();
     let mut labels: BTreeMap<String, String> = BTreeMap::new();
     let mut complete = false;
+    let mut loss: Option<Failure> = None;
     loop {
         if !complete {
-            let tasks = tasks(cx, job).await?;
+            let mut tasks = tasks(cx, job).await?;
+            if !attempt.owns(&tasks) {
+                loss = Some(Failure { status: Some(404), ..Failure::new("it has gone back into the queue") });
+                tasks.clear();
+            }
+
             for task in &tasks {
                 let Some(container) = task.status.followable_container().map(str::to_owned) else { continue };
                 if !labels.contains_key(&container) {
@@ -73,12 +96,15 @@ pub async fn follow_all(
             while let Ok(said) = from.try_recv() {
                 show(cx, &said, width, positions)?;
             }
-            return Ok(());
+            return loss.map_or(Ok(()), Err);
         }
         tokio::select! {
             biased;
             Some(said) = from.recv() => show(cx, &said, width, positions)?,
-            Some(done) = readers.join_next() => done.map_err(|error| Failure::from_error(&error))??,
+            Some(done) = readers.join_next() => match done.map_err(|error| Failure::from_error(&error))? {
+                Err(failure) if failure.is_not_found() => loss = Some(failure),
+                read => read?,
+            },
             () = tokio::time::sleep(START_POLL_INTERVAL), if !complete => {}
         }
     }

@@ -8,9 +8,6 @@ use tokio::time::{sleep, timeout};
 use super::{path, retry::RETRY_INTERVAL};
 use crate::Context;
 
-/// How long to wait for a job to finish after its output has ended, before looking for another cause.
-pub const JOB_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
-
 pub struct JobEndWait<'a> {
     cx: &'a Context,
     job: &'a str,

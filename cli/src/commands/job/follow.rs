@@ -5,7 +5,7 @@ use std::time::Duration;
 use hoist_proto::spec::{JobStartProgress, Task};
 
 use super::{
-    combined_output::{LogPositions, TaskLogOptions, follow_all, label},
+    combined_output::{FollowedAttempt, LogPositions, TaskLogOptions, follow_all, label},
     path,
 };
 use crate::{
@@ -35,7 +35,7 @@ pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
     if args.follow && chosen.len() > 1 {
         let tail = if args.tail.starts_with('-') { "all".to_owned() } else { args.tail };
         let options = TaskLogOptions { tail, timestamps: args.timestamps, open_timeout: Duration::ZERO };
-        follow_all(cx, &args.job, &options, &mut LogPositions::new()).await?;
+        follow_all(cx, &args.job, &FollowedAttempt::Any, &options, &mut LogPositions::new()).await?;
         return Ok(Exit::OK);
     }
 

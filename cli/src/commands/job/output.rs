@@ -6,12 +6,11 @@ use jiff::Timestamp;
 
 use super::{
     combined_output::LogPositions,
-    end_wait::{JOB_FINISH_TIMEOUT, JobEndWait},
     follow,
     retry::{LOG_OPEN_TIMEOUT, RetryPeriod, is_permanent},
     streams::{JobStreams, OpenJobStreams},
 };
-use crate::{Context, client::ClientError, commands::container::attach, failure::Failure};
+use crate::{Context, commands::container::attach, failure::Failure};
 
 /// The output of a job that this command has just submitted.
 pub struct JobOutput<'a> {
@@ -70,7 +69,7 @@ impl<'a> JobOutput<'a> {
     }
 
     /// Shows the current attempt's output until it ends or the connection is lost.
-    pub async fn show(&mut self, end: &mut JobEndWait<'_>) -> Result<ShowOutcome, Failure> {
+    pub async fn show(&mut self) -> Result<ShowOutcome, Failure> {
         let Some(attempt) = self.attempts.last() else { return Ok(ShowOutcome::Complete) };
         let container = attempt.container.clone();
         let since = match attempt.shown {
@@ -92,14 +91,10 @@ impl<'a> JobOutput<'a> {
             Err(failure) => return self.interrupted(streams, &container, failure).await,
         };
 
-        let is_log = matches!(open, OpenJobStreams::Log { .. } | OpenJobStreams::LogsOfAllTasks);
+        let is_log = matches!(open, OpenJobStreams::Log { .. } | OpenJobStreams::LogsOfAllTasks(_));
         let failure = match Box::pin(open.show(self.cx, self.job, &mut self.positions)).await {
             Err(failure) if failure.is_quiet() || is_output_closed() => return Err(failure),
             Err(failure) => failure,
-            // Only this stream ends in the same way with the program and with the connection.
-            Ok(()) if streams == JobStreams::Piped && !is_log && !self.has_exited(&container, end).await => {
-                ClientError::Closed.into()
-            }
             Ok(()) => return Ok(self.complete()),
         };
 
@@ -111,7 +106,7 @@ impl<'a> JobOutput<'a> {
     }
 
     /// Shows what is left of the output of a job that has ended, and says what is missing.
-    pub async fn finish(&mut self, job: &Job, end: &mut JobEndWait<'_>) -> Result<(), Failure> {
+    pub async fn finish(&mut self, job: &Job) -> Result<(), Failure> {
         // An attempt can begin and end between two looks at the job.
         let seen = self.attempts.last().map_or(Some(0), |attempt| attempt.number);
         if seen != Some(job.status.attempts) {
@@ -122,7 +117,7 @@ impl<'a> JobOutput<'a> {
         }
 
         let retries = RetryPeriod::begin(LOG_OPEN_TIMEOUT);
-        while let ShowOutcome::Interrupted(failure) = self.show(end).await? {
+        while let ShowOutcome::Interrupted(failure) = self.show().await? {
             if let Err(failure) = retries.pause_after(failure).await {
                 self.warn_of_missing_output(&failure);
                 self.complete();
@@ -160,10 +155,6 @@ impl<'a> JobOutput<'a> {
         Ok(ShowOutcome::Interrupted(failure))
     }
 
-    async fn has_exited(&self, container: &str, end: &mut JobEndWait<'_>) -> bool {
-        end.within(JOB_FINISH_TIMEOUT).await.is_some() || self.has_stopped(container).await
-    }
-
     async fn has_stopped(&self, container: &str) -> bool {
         match attach::target(self.cx, container).await {
             Ok(target) => !target.state.running,
@@ -184,8 +175,8 @@ impl<'a> JobOutput<'a> {
         let job = self.job;
         if attempt.shown == Shown::Part {
             self.cx.printer.warn(format!(
-                "lost the streams of job {job}, and reconnecting; piped input ends here, and output may be missing, \
-                 which hoist job logs {job} has"
+                "lost the streams of job {job}, and reconnecting; piped input ends here, and output may be missing: \
+                 see hoist job logs {job}"
             ));
         }
 

@@ -1,28 +1,32 @@
 //! Connects a command to the streams of its job. Opening them is a step of its own: if it fails, no output has been
 //! shown and no input was read, so it can be repeated without loss.
 
+use std::time::Duration;
+
 use hoist_cli_base::{
-    client::UpgradedConnection,
     follow::{LogRange, LogReader, LogRequest},
     format::time,
 };
 use jiff::Timestamp;
-use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 
 use super::{
-    combined_output::{LogPositions, TaskLogOptions, follow_all},
+    combined_output::{FollowedAttempt, LogPositions, TaskLogOptions, follow_all},
     retry::LOG_OPEN_TIMEOUT,
 };
 use crate::{
     Context,
     args::container::AttachArgs,
+    client::ClientError,
     commands::container::{
-        attach::{self, AttachStreamOptions, Attachment},
+        attach::{self, AttachStreamOptions, Attachment, AttachmentEnd},
         logs,
     },
     failure::Failure,
-    stream::{DetachKeys, TerminalSession},
 };
+
+/// If no exit is reported this long after a stream has closed, the stream alone has broken.
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a command is connected to the streams of its job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,9 +50,8 @@ pub enum OpenJobStreams {
         reader: Box<LogReader>,
     },
     /// Each task's log is opened when the task starts.
-    LogsOfAllTasks,
+    LogsOfAllTasks(FollowedAttempt),
     Attached(Box<Attachment>),
-    Piped(UpgradedConnection, TerminalSession),
 }
 
 impl JobStreams {
@@ -63,20 +66,14 @@ impl JobStreams {
     ) -> Result<OpenJobStreams, Failure> {
         match self {
             Self::Log => open_log(cx, job, container, since, positions).await,
-            Self::LogsOfAllTasks => Ok(OpenJobStreams::LogsOfAllTasks),
+            Self::LogsOfAllTasks => Ok(OpenJobStreams::LogsOfAllTasks(FollowedAttempt::With(container.to_owned()))),
             Self::Attached { has_input } => {
-                let logs = since.is_none();
-                let container = container.to_owned();
-                let args = AttachArgs { detach_keys: None, no_stdin: !has_input, sig_proxy: false, logs, container };
-                Ok(OpenJobStreams::Attached(Box::new(Attachment::open(cx, args).await?)))
+                Ok(OpenJobStreams::Attached(open_attachment(cx, container, has_input, since).await?))
             }
             Self::Piped if since.is_none() => {
-                let target = attach::target(cx, container).await?;
-                let options = AttachStreamOptions { logs: true, running: true };
-                let (stream, content_type) = attach::open(cx, &target, true, options, &None).await?;
-
-                let session = attach::session(&target, content_type.as_deref(), true, false, DetachKeys::parse(None)?);
-                Ok(OpenJobStreams::Piped(stream, session))
+                let mut attachment = open_attachment(cx, container, true, since).await?;
+                attachment.send(b"\n").await;
+                Ok(OpenJobStreams::Attached(attachment))
             }
             Self::Piped => {
                 // The script may still wait for its line; the end of its input releases it.
@@ -87,6 +84,18 @@ impl JobStreams {
             }
         }
     }
+}
+
+async fn open_attachment(
+    cx: &Context,
+    container: &str,
+    has_input: bool,
+    since: Option<Timestamp>,
+) -> Result<Box<Attachment>, Failure> {
+    let container = container.to_owned();
+    let logs = since.is_none();
+    let args = AttachArgs { detach_keys: None, no_stdin: !has_input, sig_proxy: false, logs, container };
+    Ok(Box::new(Attachment::open(cx, args).await?))
 }
 
 async fn open_log(
@@ -114,17 +123,27 @@ impl OpenJobStreams {
                 positions.extend(reader.position().map(|position| (container, position)));
                 shown.map(drop)
             }
-            Self::LogsOfAllTasks => {
+            Self::LogsOfAllTasks(attempt) => {
                 let options =
                     TaskLogOptions { tail: "all".to_owned(), timestamps: false, open_timeout: LOG_OPEN_TIMEOUT };
-                follow_all(cx, job, &options, positions).await
+                follow_all(cx, job, &attempt, &options, positions).await
             }
-            Self::Attached(attachment) => attachment.run(cx).await.map(drop),
-            Self::Piped(mut stream, session) => {
-                // The session notices a connection that is already closed.
-                let _ = stream.write_all(b"\n").await.and(stream.flush().await);
-                session.run(cx, stream, &mut ()).await.map(drop)
-            }
+            Self::Attached(attachment) => show_attachment(cx, job, *attachment).await,
         }
+    }
+}
+
+async fn show_attachment(cx: &Context, job: &str, attachment: Attachment) -> Result<(), Failure> {
+    match attachment.run(cx).await? {
+        AttachmentEnd::Detached => {
+            cx.printer.say(format!(
+                "detached from job {job}, and waiting for its end; Ctrl-C cancels it, and hoist job attach {job} returns to it"
+            ));
+            Ok(())
+        }
+        AttachmentEnd::Closed(exit) => match timeout(EXIT_REPORT_TIMEOUT, exit.wait()).await {
+            Ok(exit) => exit.map(drop),
+            Err(_) => Err(ClientError::Closed.into()),
+        },
     }
 }
