@@ -41,8 +41,9 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take to send the headers of its first request. There is no time limit between requests.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum number of concurrent connections of unprivileged users. Those of root and its group are not limited.
-const MAX_UNPRIVILEGED_CONNECTIONS: usize = 1000;
+/// Maximum number of concurrent connections of unprivileged users: enough for 500 `srun`, each of which holds three.
+/// Those of root and its group are not limited.
+const MAX_UNPRIVILEGED_CONNECTIONS: usize = 1500;
 
 /// A socket on which clients connect.
 pub enum ApiListener {
