@@ -545,9 +545,12 @@ fn pages_and_terminals_update_live() {
     browser.shows("/note 1/1");
     // The cursor appears once the terminal is connected.
     browser.find("//div[@id='terminal']//i");
-    for keys in ["ddihello", "\u{e00c}", ":wq\n"] {
-        browser.type_in("//div[@id='terminal']", keys);
-    }
+    browser.type_in("//div[@id='terminal']", "ddihello");
+    browser.shows("I /note [Modified]");
+    // vi takes keys that closely follow Escape for an escape sequence, so it has to leave insert mode first.
+    browser.type_in("//div[@id='terminal']", "\u{e00c}");
+    browser.shows("- /note [Modified]");
+    browser.type_in("//div[@id='terminal']", ":wq\n");
     written("hello\n");
     browser.type_in("//div[@id='terminal']", "top\n");
     browser.shows("Load average");
