@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hoist_proto::{id::TaskId, spec::Task};
 
-use crate::{records::SavedAssignments, worker::Worker};
+use crate::{held_names::HeldNames, records::SavedAssignments, worker::Worker};
 
 impl Worker {
     pub(crate) fn note_leaving(&self, assigned: &mut SavedAssignments, mut task: Task) {
@@ -30,26 +30,26 @@ impl Worker {
     }
 
     /// Stops the containers that the last agent has not got rid of. One that fails is left to the next agent.
-    pub(crate) fn stop_leaving(&self, assigned: &mut SavedAssignments) {
+    pub(crate) fn stop_leaving(&self, assigned: &mut SavedAssignments, names: &mut HeldNames) {
         let SavedAssignments { leaving, tasks, .. } = assigned;
         leaving.retain(|_, task| tasks.values().all(|other| other.status.container_id != task.status.container_id));
 
         for task in leaving.values().cloned() {
             let Some(container) = task.status.container_id.clone() else { continue };
             let worker = self.clone();
-            self.clearing().insert(task.name.clone());
+            let name = task.name.clone();
 
-            self.inner.loops.spawn(async move {
+            let stopping = self.inner.loops.spawn(async move {
                 let stopped = worker.inner.machine.stop(&container, &task).await;
                 tracing::info!(container = task.name, ?stopped, "stopping a container whose task no longer exists");
 
-                worker.clearing().remove(&task.name);
                 if stopped.is_ok() {
                     // A failure is logged; no manager knows the task to which it could be reported.
                     let _ = crate::task::run_epilog(&*worker.inner.machine, &task, None).await;
                     worker.note_left(&task.id);
                 }
             });
+            self.hold_name(names, name, stopping);
         }
     }
 }

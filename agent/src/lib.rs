@@ -15,6 +15,7 @@ mod claims;
 mod config;
 mod dispatchers;
 mod engine;
+mod held_names;
 mod identity;
 mod leaving;
 mod machine;

@@ -22,13 +22,14 @@ use hoist_proto::{
 };
 use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::Instrument;
 
 use crate::{
     Machine, NetworkChanges, NodeConfig,
     claims::ClaimReporter,
+    held_names::HeldNames,
     progress::ProgressPublisher,
     records::{NodeRecords, NodeRecordsState},
     report::StatusReporter,
@@ -61,7 +62,6 @@ pub(crate) struct WorkerInner {
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
     tasks: Mutex<TaskLoops>,
-    clearing: Mutex<BTreeSet<String>>,
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
     pub(crate) next_save: NextSave,
@@ -78,6 +78,8 @@ struct TaskLoops {
     running: HashMap<TaskId, TaskLoopHandle>,
     /// The assigned tasks, sorted by their container's name; the latest is last.
     by_name: BTreeSet<TaskNameKey>,
+    /// Under this lock, so that a new task also sees the names that the rest of its batch of assignments holds.
+    held_names: HeldNames,
 }
 
 /// The service, the container's name, the time of creation in nanoseconds, and the task.
@@ -93,6 +95,7 @@ struct TaskLoopHandle {
     forget: CancellationToken,
     /// Set before `forget` is cancelled if the container must stay.
     left_alone: Arc<AtomicBool>,
+    ended: JoinHandle<()>,
 }
 
 impl Worker {
@@ -117,7 +120,6 @@ impl Worker {
             passed_checks: tokio::sync::Mutex::default(),
             cancel,
             tasks: Mutex::default(),
-            clearing: Mutex::default(),
             changed: Notify::new(),
             next_save: NextSave::default(),
             confirmed: CancellationToken::new(),
@@ -133,7 +135,7 @@ impl Worker {
             // volumes.
             let mut known = worker.inner.records.lock_state();
             known.assigned = assigned;
-            worker.stop_leaving(&mut known.assigned);
+            worker.stop_leaving(&mut known.assigned, &mut tasks.held_names);
             (known.secrets, known.configs) = (saved.secrets, saved.configs);
             for (id, task) in &known.assigned.tasks {
                 let running = worker.spawn(task.clone());
@@ -152,9 +154,21 @@ impl Worker {
         &self.inner.progress
     }
 
-    /// Returns the names of the containers that are being removed because the managers do not know their tasks.
-    pub(crate) fn clearing(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.inner.clearing.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Holds a container's name from now until `work` on that container has ended.
+    pub(crate) fn hold_name(&self, names: &mut HeldNames, name: String, work: JoinHandle<()>) {
+        names.hold(&name);
+
+        let worker = self.clone();
+        self.inner.loops.spawn(async move {
+            // Work that has panicked has ended too.
+            let _ = work.await;
+            worker.tasks().held_names.release(&name);
+        });
+    }
+
+    /// See [`HeldNames::release_of`].
+    pub(crate) fn release_of_name(&self, name: &str) -> Option<CancellationToken> {
+        self.tasks().held_names.release_of(name)
     }
 
     fn tasks(&self) -> MutexGuard<'_, TaskLoops> {
@@ -386,6 +400,8 @@ impl Worker {
         }
         if let Some(running) = tasks.running.remove(id) {
             running.forget.cancel();
+            let name = running.task.borrow().name.clone();
+            self.hold_name(&mut tasks.held_names, name, running.ended);
         }
         self.inner.reports.forget(id);
     }
@@ -418,11 +434,11 @@ impl Worker {
         let left_alone = Arc::new(AtomicBool::new(false));
         let driver = task::TaskDriver::new(self.clone(), receiver, left_alone.clone());
         let token = forget.clone();
-        self.inner.loops.spawn(async move {
+        let ended = self.inner.loops.spawn(async move {
             // `forget` does not interrupt a step: a half-created container is worse than an extra one.
             driver.run(token).instrument(span).await;
         });
-        TaskLoopHandle { task: sender, forget, left_alone }
+        TaskLoopHandle { task: sender, forget, left_alone, ended }
     }
 
     /// Waits for the task loops, which have been told to stop.

@@ -3,6 +3,7 @@
 mod files;
 mod guide;
 mod interrupted;
+mod later_tasks;
 mod outdated;
 mod restored_data;
 mod sessions;

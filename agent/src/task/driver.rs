@@ -169,6 +169,9 @@ impl TaskDriver {
 
     async fn step(&mut self) -> NextStep {
         let task = &self.desired.borrow_and_update().clone();
+        if let Some(next) = self.wait_for_held_name(task).await {
+            return next;
+        }
         self.take_slot_name(task).await;
 
         let state = self.status.state;
@@ -190,7 +193,7 @@ impl TaskDriver {
                 self.report(TaskState::Accepted, "accepted by the node");
                 NextStep::Again
             }
-            TaskState::Accepted | TaskState::Preparing if self.waits_for_container(task) => {
+            TaskState::Accepted | TaskState::Preparing if self.is_namesake_stopping(task) => {
                 NextStep::Pause(PREDECESSOR_POLL_INTERVAL)
             }
             TaskState::Accepted | TaskState::Preparing => {

@@ -42,8 +42,6 @@ impl TaskDriver {
             tracing::warn!(container = task.name, "keeping the container of a session that the managers do not know");
         }
 
-        // A task with the same container's name would take it over while it is being removed.
-        self.worker.clearing().insert(task.name.clone());
         let is_done = |state: TaskState| if has_files { state.is_final() } else { state == TaskState::Remove };
         while !cancel.is_cancelled() && !is_done(self.status.state) {
             let next = if has_files { self.shut_down(&task).await } else { self.remove(&task).await };
@@ -58,7 +56,6 @@ impl TaskDriver {
             }
         }
         cancel.run_until_cancelled(self.finish_job()).await;
-        self.worker.clearing().remove(&task.name);
         if !cancel.is_cancelled() {
             self.worker.reports().forget(&task.id);
         }

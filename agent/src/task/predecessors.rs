@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use hoist_proto::spec::{Protocol, Task, TaskState, TaskStatus};
 
-use super::TaskDriver;
+use super::{TaskDriver, driver::NextStep};
 
 /// Something that only one running container on a node can have.
 #[derive(PartialEq)]
@@ -43,12 +43,24 @@ impl TaskDriver {
         self.set(TaskStatus { has_interim_name: task.has_interim_name, ..self.status.clone() });
     }
 
-    /// Returns whether another task is still stopping the container of this name, which belongs to one task at a time.
-    pub(super) fn waits_for_container(&self, task: &Task) -> bool {
-        let is_being_cleared = self.worker.clearing().contains(&task.name);
-        is_being_cleared || self.is_namesake_stopping(task)
+    /// Keeps a task that is wanted, whatever its state, from a container that a task taken from the node is getting rid of.
+    /// Returns how to go on if it had to wait.
+    pub(super) async fn wait_for_held_name(&mut self, task: &Task) -> Option<NextStep> {
+        if task.desired > TaskState::Running {
+            return None;
+        }
+        let released = self.worker.release_of_name(&task.name)?;
+
+        tracing::debug!("waiting for a task of the same name that is no longer assigned");
+        tokio::select! {
+            biased;
+            _ = self.desired.changed() => {}
+            () = released.cancelled() => {}
+        }
+        Some(NextStep::Again)
     }
 
+    /// Returns whether another task is still stopping the container of this name, which belongs to one task at a time.
     pub(super) fn is_namesake_stopping(&self, task: &Task) -> bool {
         let mut namesakes = self.worker.namesakes(task).into_iter();
         namesakes.any(|(desired, status)| desired > TaskState::Running && !status.state.is_final())

@@ -162,11 +162,7 @@ impl World {
         self.assert_safe();
 
         let silent = watch.silent();
-        assert!(
-            silent.is_empty(),
-            "{silent:?} do not write:\n{}",
-            self.m1("compose ps -a").stdout + &self.tasks_of_all()
-        );
+        assert!(silent.is_empty(), "{silent:?} do not write:\n{}", self.describe_writers(&silent));
     }
 
     #[track_caller]
@@ -174,8 +170,15 @@ impl World {
         self.assert_write(|_| true);
     }
 
-    fn tasks_of_all(&self) -> String {
-        self.shell("m1", "hoist service ps --no-trunc $(hoist service ls -q)").stdout
+    /// Lists tasks and containers, first those of these traces: the summary of a run shows only a message's beginning.
+    fn describe_writers(&self, traces: &[String]) -> String {
+        let script = "hoist service ps --no-trunc $(hoist service ls -q) || true; hoist compose ps -a";
+        let listed = self.shell("m1", script).stdout;
+        let services: Vec<&str> = traces.iter().filter_map(|trace| trace.split(['-', '@']).next()).collect();
+
+        let mut lines: Vec<&str> = listed.lines().collect();
+        lines.sort_by_key(|line| !services.iter().any(|service| line.contains(service)));
+        lines.join("\n")
     }
 
     /// Waits until every service with data on one machine is held back, for a reason with this text.

@@ -202,6 +202,44 @@ async fn a_task_does_not_stop_the_container_that_its_successor_takes_over() {
     assert_eq!(*machine.history.lock().unwrap(), expected);
 }
 
+/// Recovered managers do not know the old task, so one set of assignments both drops it and brings the new one.
+#[tokio::test(start_paused = true)]
+async fn a_new_task_waits_until_an_unknown_one_has_given_up_their_container() {
+    for old_age in [START_TIME / 2, START_TIME * 2] {
+        let machine = Arc::new(SlowMachine::default());
+        let worker = worker_on(machine.clone()).await;
+        let old = Task { name: "web".into(), ..task() };
+        let new = Task { name: "web".into(), service: old.service.clone(), ..task() };
+
+        assign_only(&worker, [old]).await;
+        sleep(old_age).await;
+        assign_only(&worker, [new]).await;
+
+        sleep(STOP_TIME * 3).await;
+        assert_eq!(*machine.history.lock().unwrap(), ["web running", "web shutdown", "web running"], "{old_age:?}");
+    }
+}
+
+/// The managers would take it for a task that has survived their recovery, and not replace it when it ends.
+#[tokio::test(start_paused = true)]
+async fn an_earlier_task_does_not_run_again_in_the_container_that_an_unknown_one_is_giving_up() {
+    let machine = Arc::new(SlowMachine::default());
+    let worker = worker_on(machine.clone()).await;
+    let earlier = Task { name: "web".into(), ..task() };
+    let later = Task { name: "web".into(), service: earlier.service.clone(), ..task() };
+
+    assign_only(&worker, [earlier.clone()]).await;
+    sleep(START_TIME * 2).await;
+    assign_only(&worker, [Task { desired: TaskState::Shutdown, ..earlier.clone() }, later]).await;
+    sleep(STOP_TIME * 2).await;
+
+    assign_only(&worker, [earlier.clone()]).await;
+    for _ in 0..4 {
+        sleep(STOP_TIME / 2).await;
+        assert_eq!(worker.reports().get(&earlier.id).unwrap().state, TaskState::Shutdown);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_answer_about_a_claim_lets_a_task_start_before_the_assignments_have_arrived() {
     let reporter = ClaimReporter::default();
