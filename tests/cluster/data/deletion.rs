@@ -74,6 +74,9 @@ fn let_the_database_stop(shop: &ShopLab) {
 fn wait_for_removal(shop: &ShopLab) {
     assert!(wait_until(|| shop.at("w1", "ps -aq").ok().is_empty()));
     assert!(wait_until(|| shop.m1("compose ps -aq").code == 0 && shop.m1("service ls -q").stdout.is_empty()));
+
+    // Lists hide a service as soon as it is to be removed. It is gone when its node's report has arrived.
+    assert!(wait_until(|| shop.m1("up --dry-run").code == 0));
 }
 
 /// Runs `down -v`, which must succeed, and returns its messages.
