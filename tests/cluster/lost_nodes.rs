@@ -112,6 +112,17 @@ fn secrets_return_after_the_reboot_of_a_standalone_machine() {
 }
 
 #[test]
+fn up_right_after_a_reboot_starts_a_container_without_a_restart_policy() {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    shop.up("services: {db: {image: busybox, init: true, command: sleep 1000}}").ok();
+    let id = shop.m1("ps -q").ok();
+
+    reboot(&shop, "m1");
+    shop.m1("up -d").ok();
+    assert_eq!(shop.m1("ps -q").ok(), id);
+}
+
+#[test]
 fn worker_is_reachable_with_a_new_address_and_a_narrow_link() {
     let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "1", "--no-swarm"]));
     for node in ["m1", "w1"] {

@@ -3,6 +3,7 @@
 //! On one machine, users, updaters and Docker's Compose create, rename, start and remove a project's containers without
 //! the control plane. Nothing here touches a container.
 
+mod reboot;
 mod stand_in;
 
 use std::{
@@ -37,7 +38,9 @@ impl ControlApi {
 
         for _ in 0..MAX_LISTINGS {
             let before = store.view(|tables| progress_of_tasks(tables, project));
+            let running = store.view(|tables| reboot::running_tasks(tables, project));
             let Some(found) = self.inner.images.containers(project).await else { return Ok(()) };
+            reboot::wait_for_reports(store, running, &found).await;
 
             let written = store.update(|tx| {
                 let is_current = progress_of_tasks(tx, project) == before;
