@@ -12,7 +12,7 @@ use hoist_proto::{
     },
 };
 use tokio_stream::StreamExt;
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::{
@@ -252,10 +252,7 @@ async fn assignments(
             return Status::data_loss("an assignments message is missing");
         }
         at = Some(message.results_in);
-        // The heartbeats share this task, and must not wait while a thousand assignments are read and applied.
-        let (worker, changes) = (worker.clone(), message.changes);
-        let assigning = tokio::spawn(async move { worker.assign(changes, complete).await });
-        if let Err(error) = AbortOnDropHandle::new(assigning).await {
+        if let Err(error) = worker.assign(message.changes, complete).await {
             return Status::internal(format!("failed to apply assignments: {error}"));
         }
         assigned.cancel();

@@ -22,7 +22,10 @@ use hoist_proto::{
 };
 use hoist_toolbox::json;
 use tokio::sync::{Notify, watch};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{
+    task::{JoinError, JoinHandle},
+    time::Instant,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::Instrument;
 
@@ -248,7 +251,19 @@ impl Worker {
     }
 
     /// Applies changes; a complete set replaces all earlier assignments.
-    pub(crate) async fn assign(&self, changes: Vec<AssignmentChange>, complete: bool) {
+    ///
+    /// They are applied to their end even if the caller's session ends: once the records lack something, no later set removes
+    /// it from the machine. Nor do the caller's heartbeats wait while a thousand assignments are read.
+    pub(crate) async fn assign(&self, changes: Vec<AssignmentChange>, complete: bool) -> Result<(), JoinError> {
+        let worker = self.clone();
+        let applying = self.inner.loops.spawn(async move {
+            // The next agent brings the machine in line with the records that it loads.
+            worker.inner.cancel.run_until_cancelled(worker.apply(changes, complete)).await;
+        });
+        applying.await
+    }
+
+    async fn apply(&self, changes: Vec<AssignmentChange>, complete: bool) {
         let mut gone = UnassignedResources::default();
         let order = self.inner.records.lock_network_changes().await;
         let mut topology = NetworkChanges::default();

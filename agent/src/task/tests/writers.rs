@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,7 +23,7 @@ use tonic::Status;
 
 use super::UnreachableDispatchers;
 use crate::{
-    Machine, ManagerConnection, NodeConfig,
+    Machine, ManagerConnection, NetworkChanges, NodeConfig,
     claims::ClaimReporter,
     task::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
     testing::task,
@@ -28,6 +31,7 @@ use crate::{
 };
 
 const START_TIME: Duration = Duration::from_secs(2);
+const NETWORK_CHANGE_TIME: Duration = Duration::from_millis(10);
 const STOP_TIME: Duration = Duration::from_secs(10);
 
 fn claim_of(task: &Task) -> Claim {
@@ -47,6 +51,7 @@ fn claim_of(task: &Task) -> Claim {
 struct SlowMachine {
     containers: Mutex<BTreeMap<String, Task>>,
     history: Mutex<Vec<String>>,
+    network_changes: AtomicUsize,
 }
 
 impl SlowMachine {
@@ -144,6 +149,11 @@ impl Machine for SlowMachine {
     async fn save(&self, _: Vec<u8>) -> io::Result<()> {
         Ok(())
     }
+
+    async fn change_networks(&self, _: NetworkChanges) {
+        sleep(NETWORK_CHANGE_TIME).await;
+        self.network_changes.fetch_add(1, Ordering::SeqCst);
+    }
 }
 
 async fn worker_on(machine: Arc<SlowMachine>) -> Worker {
@@ -157,7 +167,7 @@ async fn assign_only(worker: &Worker, tasks: impl IntoIterator<Item = Task>) {
         let item = Some(Item::Task(serde_json::to_vec(&task).unwrap()));
         AssignmentChange { item, ..AssignmentChange::default() }
     };
-    worker.assign(tasks.into_iter().map(change).collect(), true).await;
+    worker.assign(tasks.into_iter().map(change).collect(), true).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,6 +248,16 @@ async fn an_earlier_task_does_not_run_again_in_the_container_that_an_unknown_one
         sleep(STOP_TIME / 2).await;
         assert_eq!(worker.reports().get(&earlier.id).unwrap().state, TaskState::Shutdown);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn assignments_reach_the_machine_even_if_their_session_ends_meanwhile() {
+    let machine = Arc::new(SlowMachine::default());
+    let worker = worker_on(machine.clone()).await;
+
+    assert!(timeout(NETWORK_CHANGE_TIME / 2, assign_only(&worker, [])).await.is_err());
+    sleep(NETWORK_CHANGE_TIME).await;
+    assert_eq!(machine.network_changes.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test(start_paused = true)]
