@@ -176,9 +176,9 @@ impl TestNamespace {
     pub fn serve_tcp(&self, address: &str) {
         let listener = self.run(|| TcpListener::bind(address).unwrap_or_else(|e| panic!("{address}: {e}")));
         std::thread::spawn(move || {
-            for stream in listener.incoming() {
-                let Ok(mut stream) = stream else { return };
-                let _ = write!(stream, "{}", stream.peer_addr().unwrap().ip());
+            // Unlike `peer_addr`, this has the address of a client that has already reset its connection.
+            while let Ok((mut stream, client)) = listener.accept() {
+                let _ = write!(stream, "{}", client.ip());
             }
         });
     }
