@@ -1,8 +1,10 @@
 //! The daemon that a command starts if none is running.
 
 use std::{
+    fs::File,
     path::Path,
     process::{Command, Output, Stdio},
+    time::Duration,
 };
 
 const HOIST: &str = env!("CARGO_BIN_EXE_hoist");
@@ -89,6 +91,38 @@ fn concurrent_commands_start_only_one_daemon() {
         let (code, out, err) = text(&child.wait_with_output().unwrap());
         assert_eq!((code, out.as_str(), err.as_str()), (0, "linux\n", ""));
     }
+}
+
+/// Stands in for a daemon that has closed its socket, but has yet to exit.
+fn occupy(roots: &TestRoots) -> File {
+    std::fs::create_dir(roots.path().join("data")).unwrap();
+
+    let lock = File::create(roots.path().join("data/daemon.lock")).unwrap();
+    lock.lock().unwrap();
+    lock
+}
+
+#[test]
+fn a_command_starts_the_daemon_once_the_last_one_has_exited() {
+    let roots = TestRoots::new();
+    let lock = occupy(&roots);
+
+    let command = roots.hoist(&["ps", "-q"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    std::thread::sleep(Duration::from_secs(2));
+    drop(lock);
+
+    let (code, out, err) = text(&command.wait_with_output().unwrap());
+    assert_eq!((code, out.as_str(), err.as_str()), (0, "", ""));
+}
+
+#[test]
+fn a_daemon_that_keeps_the_directories_without_answering_is_reported() {
+    let roots = TestRoots::new();
+    let _lock = occupy(&roots);
+
+    let (code, _, err) = text(&roots.hoist(&["ps"]).output().unwrap());
+    assert_eq!(code, 1);
+    assert!(err.contains("another daemon is using") && err.contains("run/hoist.sock"), "{err}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::{
     ffi::OsStr,
     fs::File,
-    io::{self, Read},
+    io::{self, Read, Write},
     os::{
         fd::{AsRawFd, OwnedFd},
         unix::net::UnixStream,
@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
 };
 
 use fs_err::os::unix::fs::OpenOptionsExt;
@@ -21,6 +22,19 @@ use super::{ClientError, job, unit};
 
 /// The run root of the daemon's unit.
 pub const UNIT_RUN_ROOT: &str = "/run/hoist";
+
+/// How long to wait until a daemon that is being started listens, or one that is exiting has released its directories.
+pub(super) const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a daemon that has the directories gets to answer before the start is tried again.
+const RESTART_INTERVAL: Duration = Duration::from_millis(500);
+const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How an attempt to start a daemon has ended, unless it has failed.
+enum Launch {
+    Ready,
+    /// Another daemon has the directories. It may be starting, running or exiting.
+    Occupied,
+}
 
 /// The settings for starting a daemon that is not running.
 #[derive(Debug, Clone)]
@@ -74,8 +88,52 @@ impl Autostart {
         if is_usual && self.config_file.is_none() && unit::is_installed() {
             return unit::start();
         }
-        let log_path = self.run_root.join("daemon.log");
-        let fail = |reason: String| ClientError::Start { reason, log: log_path.clone() };
+
+        let deadline = Instant::now() + DAEMON_START_TIMEOUT;
+        loop {
+            match self.launch()? {
+                Launch::Ready => return Ok(()),
+                Launch::Occupied if self.answers_within(RESTART_INTERVAL) => return Ok(()),
+                Launch::Occupied if Instant::now() < deadline => {}
+                Launch::Occupied => {
+                    return Err(self.failure(format!(
+                        "another daemon is using {} or {}, but does not answer at {}; stop it, or use its socket with -H",
+                        self.data_root.display(),
+                        self.run_root.display(),
+                        self.socket().display()
+                    )));
+                }
+            }
+        }
+    }
+
+    fn socket(&self) -> PathBuf {
+        self.run_root.join("hoist.sock")
+    }
+
+    fn log_path(&self) -> PathBuf {
+        self.run_root.join("daemon.log")
+    }
+
+    fn failure(&self, reason: String) -> ClientError {
+        ClientError::Start { reason, log: self.log_path() }
+    }
+
+    fn answers_within(&self, patience: Duration) -> bool {
+        let deadline = Instant::now() + patience;
+
+        while ping(&self.socket()).is_err() {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            std::thread::sleep(ANSWER_POLL_INTERVAL);
+        }
+        true
+    }
+
+    fn launch(&self) -> Result<Launch, ClientError> {
+        let log_path = self.log_path();
+        let fail = |reason: String| self.failure(reason);
         let start = |data_root: &Path| -> Result<String, ClientError> {
             let (mut reader, child) = self.spawn(data_root, &log_path).map_err(|err| fail(err.to_string()))?;
             let mut answer = String::new();
@@ -87,8 +145,8 @@ impl Autostart {
         let is_users = !rustix::process::geteuid().is_root();
         let turn = is_users.then(|| job::lock_step(&self.run_root, "start.lock"));
         let _turn = turn.transpose().map_err(|err| fail(err.to_string()))?;
-        if is_users && UnixStream::connect(self.run_root.join("hoist.sock")).is_ok() {
-            return Ok(());
+        if is_users && UnixStream::connect(self.socket()).is_ok() {
+            return Ok(Launch::Occupied);
         }
         let mut answer = start(&self.data_root)?;
         // The other daemon may belong to a login session or to another job.
@@ -116,7 +174,8 @@ impl Autostart {
             }
         }
         match answer.trim() {
-            "ready" | "already" => Ok(()),
+            "ready" => Ok(Launch::Ready),
+            "already" => Ok(Launch::Occupied),
             "" => Err(fail("it exited without an error message".to_owned())),
             reason => Err(fail(reason.to_owned())),
         }
@@ -171,6 +230,19 @@ impl Autostart {
     }
 }
 
+/// Checks that a daemon is alive behind a socket. That of a killed one accepts connections until its last thread has exited.
+fn ping(socket: &Path) -> io::Result<()> {
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(DAEMON_START_TIMEOUT))?;
+    stream.write_all(b"GET /_ping HTTP/1.0\r\n\r\n")?;
+
+    match stream.read_exact(&mut [0]) {
+        // It is still loading its containers, or is busy; the command's own request waits longer.
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+        answer => answer,
+    }
+}
+
 /// Returns the process recorded in a root directory's lock file.
 fn lock_holder(root: &Path) -> Option<String> {
     std::fs::read_to_string(root.join("daemon.lock")).ok()
@@ -178,3 +250,28 @@ fn lock_holder(root: &Path) -> Option<String> {
 
 /// The additional socket of the daemon at which all users can use the job queue.
 pub(super) const PUBLIC_SOCKET_NAME: &str = "jobs.sock";
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn a_socket_that_only_accepts_is_no_living_daemon() {
+        let run_root = tempfile::tempdir().unwrap();
+        let socket = run_root.path().join("hoist.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+
+        let daemon = std::thread::spawn(move || {
+            drop(listener.accept().unwrap());
+
+            let (mut client, _) = listener.accept().unwrap();
+            client.write_all(b"H").unwrap();
+            client
+        });
+        assert!(ping(&socket).is_err());
+        assert!(ping(&socket).is_ok());
+        daemon.join().unwrap();
+    }
+}

@@ -17,16 +17,16 @@ use tokio::{
 };
 
 use super::{
-    Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, autostart::PUBLIC_SOCKET_NAME,
-    early_response::EarlyResponseStream, unit,
+    Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles,
+    autostart::{DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME},
+    early_response::EarlyResponseStream,
+    unit,
 };
 use crate::printer::Printer;
 
 /// The body of a request: bytes, a file or standard input.
 pub type RequestBody = BoxBody<Bytes, io::Error>;
 
-/// How long to wait until a daemon that is being started listens.
-const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for any answer: a daemon that is starting may have thousands of containers to restore.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -233,7 +233,7 @@ impl Client {
         ClientError::Broken(err)
     }
 
-    /// Connects repeatedly, because a daemon that another command has just started may not listen yet.
+    /// Connects repeatedly, because a unit that does not wait for its daemon counts as started before that listens.
     async fn dial_patiently(&self) -> io::Result<Pin<Box<dyn DaemonStream>>> {
         let end = tokio::time::Instant::now() + DAEMON_START_TIMEOUT;
         loop {

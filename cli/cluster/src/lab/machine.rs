@@ -11,7 +11,11 @@ use hoist_cli_base::{
     failure::Failure,
 };
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
+    process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open},
+};
 
 use super::state::{LabMachine, LabPaths};
 
@@ -140,7 +144,7 @@ fn signal(pids: &[i32], signal: Signal) -> Result<(), Failure> {
     for pid in pids {
         let Some(pid) = Pid::from_raw(*pid) else { continue };
         match kill_process(pid, signal) {
-            Ok(()) | Err(rustix::io::Errno::SRCH) => {}
+            Ok(()) | Err(Errno::SRCH) => {}
             Err(errno) => {
                 return Err(Failure::new(format!("cannot signal process {}: {errno}", pid.as_raw_nonzero())));
             }
@@ -149,21 +153,36 @@ fn signal(pids: &[i32], signal: Signal) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until processes have exited. Zombies count as exited.
+/// Waits until processes have exited with all their threads. `/proc` shows a zombie as soon as the first thread has, while
+/// the others can still write to files and hold their locks.
 fn gone(pids: &[i32], patience: Duration) -> Result<(), Failure> {
     let until = Instant::now() + patience;
-    let lives = |pid: &i32| {
-        let zombie = fs_err::read_to_string(format!("/proc/{pid}/stat"))
-            .is_ok_and(|stat| stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with('Z')));
-        !zombie && Pid::from_raw(*pid).is_some_and(|pid| test_kill_process(pid).is_ok())
-    };
-    while let Some(pid) = pids.iter().find(|pid| lives(pid)) {
-        if Instant::now() > until {
-            return Err(Failure::new(format!("process {pid} did not exit in time")));
+
+    for pid in pids {
+        match wait_for_exit(*pid, until) {
+            Ok(true) => {}
+            Ok(false) => return Err(Failure::new(format!("process {pid} did not exit in time"))),
+            Err(errno) => return Err(Failure::new(format!("cannot wait for process {pid}: {errno}"))),
         }
-        std::thread::sleep(Duration::from_millis(10));
     }
     Ok(())
+}
+
+/// Returns whether a process has exited in time.
+fn wait_for_exit(pid: i32, until: Instant) -> rustix::io::Result<bool> {
+    let Some(pid) = Pid::from_raw(pid) else { return Ok(true) };
+    let process = match pidfd_open(pid, PidfdFlags::empty()) {
+        Ok(process) => process,
+        // Some kernels give the latter errors for a process that is just being reaped.
+        Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => return Ok(true),
+        Err(errno) => return Err(errno),
+    };
+
+    let ready = rustix::io::retry_on_intr(|| {
+        let patience = Timespec::try_from(until.saturating_duration_since(Instant::now())).ok();
+        poll(&mut [PollFd::new(&process, PollFlags::IN)], patience.as_ref())
+    })?;
+    Ok(ready > 0)
 }
 
 /// Unmounts everything below these directories. The pinned namespaces are elsewhere and are removed with the lab.
@@ -179,11 +198,40 @@ pub(super) fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
     for point in points {
         let outcome = rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH);
         if let Err(errno) = outcome
-            && !matches!(errno, rustix::io::Errno::INVAL | rustix::io::Errno::NOENT)
+            && !matches!(errno, Errno::INVAL | Errno::NOENT)
             && first.is_ok()
         {
             first = Err(errno.into());
         }
     }
     first
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn a_process_is_not_gone_while_one_of_its_threads_lives() {
+        let script = "import ctypes, os, threading\n\
+                      threading.Thread(target=os.read, args=(0, 1)).start()\n\
+                      ctypes.CDLL(None).pthread_exit(None)";
+        let mut child = Command::new("python3").args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap();
+        let pid = child.id().cast_signed();
+
+        let first_thread_has_exited = (0..3000).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            fs_err::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") Z ")
+        });
+        assert!(first_thread_has_exited);
+        assert!(gone(&[pid], Duration::from_millis(50)).is_err());
+
+        child.kill().unwrap();
+        assert!(gone(&[pid], SHUTDOWN_TIMEOUT).is_ok());
+
+        child.wait().unwrap();
+        assert!(gone(&[pid], Duration::ZERO).is_ok());
+    }
 }
