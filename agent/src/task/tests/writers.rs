@@ -17,6 +17,7 @@ use hoist_proto::{
     spec::{Claim, ClaimOwner, NodeDescription, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
     wire::{AssignmentChange, assignment_change::Item, dispatcher_client::DispatcherClient},
 };
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -52,6 +53,7 @@ struct SlowMachine {
     containers: Mutex<BTreeMap<String, Task>>,
     history: Mutex<Vec<String>>,
     network_changes: AtomicUsize,
+    saved_assignments: Mutex<Option<Vec<u8>>>,
 }
 
 impl SlowMachine {
@@ -143,10 +145,11 @@ impl Machine for SlowMachine {
     }
 
     async fn load(&self) -> io::Result<Option<Vec<u8>>> {
-        Ok(None)
+        Ok(self.saved_assignments.lock().unwrap().clone())
     }
 
-    async fn save(&self, _: Vec<u8>) -> io::Result<()> {
+    async fn save(&self, assignments: Vec<u8>) -> io::Result<()> {
+        *self.saved_assignments.lock().unwrap() = Some(assignments);
         Ok(())
     }
 
@@ -248,6 +251,74 @@ async fn an_earlier_task_does_not_run_again_in_the_container_that_an_unknown_one
         sleep(STOP_TIME / 2).await;
         assert_eq!(worker.reports().get(&earlier.id).unwrap().state, TaskState::Shutdown);
     }
+}
+
+/// Returns a machine that runs `task` in the container `c1`, and whose disk has the tasks `saved`.
+fn machine_running(task: &Task, saved: &[Task]) -> Arc<SlowMachine> {
+    let machine = SlowMachine::default();
+    machine.containers.lock().unwrap().insert("c1".into(), with_status(task, TaskState::Running, Some("c1")));
+
+    let tasks: BTreeMap<_, _> = saved.iter().map(|task| (task.id.clone(), task)).collect();
+    *machine.saved_assignments.lock().unwrap() = Some(json!({"format": 1, "tasks": tasks}).to_string().into());
+    Arc::new(machine)
+}
+
+fn with_status(task: &Task, state: TaskState, container: Option<&str>) -> Task {
+    let status = TaskStatus { state, container_id: container.map(str::to_owned), ..task.status.clone() };
+    Task { status, ..task.clone() }
+}
+
+/// Lets an agent learn that only `kept` are assigned and end at once, as it does when a recovery changes its node's role.
+async fn restart_after_assigning(machine: &Arc<SlowMachine>, kept: &[Task]) -> Worker {
+    let worker = worker_on(machine.clone()).await;
+    let assigning = assign_only(&worker, kept.to_vec());
+    let ending = async {
+        sleep(NETWORK_CHANGE_TIME / 2).await;
+        worker.inner.cancel.cancel();
+        worker.run_save_loop().await;
+    };
+    tokio::join!(assigning, ending);
+
+    worker_on(machine.clone()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_agent_stops_an_unknown_task_whichever_state_was_saved() {
+    let states = [(TaskState::Accepted, None), (TaskState::Preparing, None), (TaskState::Starting, Some("c1"))];
+
+    for (state, container) in states {
+        let unknown = with_status(&Task { name: "web".into(), ..task() }, state, container);
+        let ended =
+            Task { name: "web".into(), service: unknown.service.clone(), desired: TaskState::Shutdown, ..task() };
+        let history =
+            [with_status(&ended, TaskState::Failed, Some("c1")), with_status(&task(), TaskState::Rejected, None)];
+
+        for kept in [&history[..0], &history[..1], &history[1..]] {
+            let machine = machine_running(&unknown, &[std::slice::from_ref(&unknown), kept].concat());
+            let worker = restart_after_assigning(&machine, kept).await;
+            assert!(worker.has_leaving_tasks(), "{state} beside {kept:?}");
+
+            sleep(STOP_TIME * 2).await;
+            assert_eq!(machine.containers.lock().unwrap()["c1"].status.state, TaskState::Shutdown, "{state}");
+            assert!(!worker.has_leaving_tasks());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_agent_leaves_a_container_to_the_task_that_still_has_it() {
+    let running = with_status(&Task { name: "web".into(), ..task() }, TaskState::Running, Some("c1"));
+    let waiting = Task { name: "web".into(), service: running.service.clone(), ..task() };
+    let machine = machine_running(&running, &[]);
+
+    let saved =
+        json!({"format": 1, "tasks": {running.id.as_str(): running}, "leaving": {waiting.id.as_str(): waiting}});
+    *machine.saved_assignments.lock().unwrap() = Some(saved.to_string().into());
+    let worker = worker_on(machine.clone()).await;
+
+    sleep(STOP_TIME * 2).await;
+    assert!(machine.history.lock().unwrap().is_empty());
+    assert!(!worker.has_leaving_tasks());
 }
 
 #[tokio::test(start_paused = true)]
