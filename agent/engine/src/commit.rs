@@ -17,7 +17,7 @@ impl EngineInner {
         let can_freeze = hoist_runtime::cgroup::delegated_controllers().is_none_or(|list| !list.is_empty());
         let mut frozen = pause && can_freeze && handle.status() == ContainerStatus::Running;
         if frozen {
-            match self.set_frozen(&handle, true).await {
+            match self.freeze(&handle).await {
                 // The container has just exited, so nothing changes its files any more.
                 Err(EngineError::Conflict(_)) => frozen = false,
                 done => done?,
@@ -42,11 +42,7 @@ impl EngineInner {
         let options = CommitOptions { config, left_out, base: record.image_id.parse().ok(), ..options };
         let image = self.options.images.commit(handle.id.as_str(), options).await;
         if frozen {
-            match self.set_frozen(&handle, false).await {
-                // The container was already exiting when it was paused.
-                Err(EngineError::Conflict(_)) => {}
-                done => done?,
-            }
+            self.thaw(&handle).await?;
         }
         if let Ok(image) = &image {
             self.publish_image_created(&image.id.to_string());

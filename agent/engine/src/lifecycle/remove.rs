@@ -109,7 +109,7 @@ impl EngineInner {
         let frozen = handle.status() == ContainerStatus::Paused;
         self.signal(handle, libc::SIGKILL).await?;
         if frozen {
-            self.set_frozen(handle, false).await?;
+            self.thaw(handle).await?;
         }
         handle.wait_until(|cell| (cell.exits > run).then_some(())).await;
         Ok(())

@@ -91,7 +91,7 @@ impl EngineInner {
         let Some(run) = self.mark_stopping(handle) else { return Ok(()) };
         if handle.status() == ContainerStatus::Paused {
             // A frozen process cannot handle signals.
-            self.set_frozen(handle, false).await?;
+            self.thaw(handle).await?;
         }
         if options.hooks == HookRunner::Engine
             && let Err(error) = self.run_hooks(handle, &record.spec.pre_stop, "pre_stop").await
@@ -152,11 +152,11 @@ impl EngineInner {
         let sent = request_supervisor(&handle.run_dir, &SupervisorRequest::Signal { signal }, &[]).await;
         self.publish(handle, "kill", &[("signal", signal.to_string())]);
         let Err(error) = sent else { return Ok(()) };
-        // The error does not show whether the process was exiting, so wait for the report of its exit.
-        let ended = handle.wait_until(|cell| (cell.exits > run || !cell.state.status.is_up()).then_some(()));
-        tokio::time::timeout(KILL_TIMEOUT, ended).await.map_err(|_| {
-            EngineError::Internal(format!("cannot send signal {signal} to container {}: {error}", handle.record().name))
-        })
+        if was_exiting(handle, run).await {
+            return Ok(());
+        }
+        let name = &handle.record().name;
+        Err(EngineError::Internal(format!("cannot send signal {signal} to container {name}: {error}")))
     }
 
     pub(crate) async fn kill(self: &Arc<Self>, name: &str, signal: Option<&str>) -> Result<()> {
@@ -184,7 +184,7 @@ impl EngineInner {
             return Ok(());
         }
         if paused {
-            self.set_frozen(&handle, false).await?;
+            self.thaw(&handle).await?;
         }
         // No process survives this signal, so wait for the exit: the next request then finds the container stopped.
         let ended = handle.wait_until(|cell| (cell.exits > run).then_some(()));
@@ -230,7 +230,7 @@ impl EngineInner {
             }
             _ => return Err(EngineError::Conflict(format!("container {name} is not running"))),
         }
-        self.set_frozen(&handle, true).await?;
+        self.freeze(&handle).await?;
         self.publish(&handle, "pause", &[]);
         Ok(())
     }
@@ -241,12 +241,23 @@ impl EngineInner {
         if handle.status() != ContainerStatus::Paused {
             return Err(EngineError::Conflict(format!("container {name} is not paused")));
         }
-        self.set_frozen(&handle, false).await?;
+        self.thaw(&handle).await?;
         self.publish(&handle, "unpause", &[]);
         Ok(())
     }
 
-    pub(crate) async fn set_frozen(&self, handle: &ContainerHandle, frozen: bool) -> Result<()> {
+    pub(crate) async fn freeze(&self, handle: &ContainerHandle) -> Result<()> {
+        self.set_frozen(handle, true).await
+    }
+
+    /// It is not an error if the container has just exited: on cgroup v2, SIGKILL also ends frozen processes.
+    pub(crate) async fn thaw(&self, handle: &ContainerHandle) -> Result<()> {
+        let run = handle.cell().exits;
+        let Err(error) = self.set_frozen(handle, false).await else { return Ok(()) };
+        if was_exiting(handle, run).await { Ok(()) } else { Err(error) }
+    }
+
+    async fn set_frozen(&self, handle: &ContainerHandle, frozen: bool) -> Result<()> {
         let record: &ContainerRecord = &handle.record();
         if self.other_runtime(record)?.is_some() {
             let asked = request_supervisor(&handle.run_dir, &SupervisorRequest::Freeze { frozen }, &[]).await;
@@ -269,6 +280,13 @@ impl EngineInner {
         note_frozen(handle, frozen);
         Ok(())
     }
+}
+
+/// Returns whether a request to a container failed because it was exiting. The error does not show that, so this waits for
+/// the report of the exit. `run` is the number of runs that had ended before the request.
+async fn was_exiting(handle: &ContainerHandle, run: u64) -> bool {
+    let ended = handle.wait_until(|cell| (cell.exits > run || !cell.state.status.is_up()).then_some(()));
+    tokio::time::timeout(KILL_TIMEOUT, ended).await.is_ok()
 }
 
 fn note_frozen(handle: &ContainerHandle, frozen: bool) {

@@ -26,6 +26,7 @@ fn main() -> std::process::ExitCode {
             ("restart_policies_restart_failed_containers", monitor::restart_policies_restart_failed_containers),
             ("health_check_sets_the_health_status", monitor::health_check_sets_the_health_status),
             ("pause_freezes_all_processes", monitor::pause_freezes_all_processes),
+            ("paused_container_may_exit_before_it_is_thawed", monitor::paused_container_may_exit_before_it_is_thawed),
             ("logs_are_kept_and_followed", logs::logs_are_kept_and_followed),
             ("compressed_logs_are_read_and_followed", logs::compressed_logs_are_read_and_followed),
             ("lines_go_to_the_journal", logs::lines_go_to_the_journal),

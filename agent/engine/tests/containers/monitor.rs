@@ -5,6 +5,7 @@ use std::time::Duration;
 use hoist_engine::StopOptions;
 use hoist_engine::*;
 use hoist_proto::spec::*;
+use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 
 use crate::NO_LEFTOVERS;
 use crate::support::*;
@@ -122,6 +123,40 @@ pub(super) fn pause_freezes_all_processes() {
         engine.pause(id.as_str()).await.unwrap();
         engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         assert!(m.traces().starts_with(NO_LEFTOVERS.split(" netns").next().unwrap()), "{}", m.traces());
+        engine.close().await;
+    });
+}
+
+/// Runs `work` as a busy machine would, with a pause before each of its steps.
+async fn slowly<T>(work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    let slow_step = |context: &mut std::task::Context<'_>| {
+        std::thread::sleep(Duration::from_millis(100));
+        work.as_mut().poll(context)
+    };
+    std::future::poll_fn(slow_step).await
+}
+
+pub(super) fn paused_container_may_exit_before_it_is_thawed() {
+    machine(|m| async move {
+        let engine = m.engine().await;
+        let id = engine.create(spec("sleep 100")).await.unwrap().id;
+        let start_paused = async || {
+            engine.start(id.as_str()).await.unwrap();
+            engine.pause(id.as_str()).await.unwrap();
+
+            // So that SIGKILL ends it at once on cgroup v1 too.
+            let cgroup = CgroupPath::new(format!("{}/{id}", m.cgroup_parent())).unwrap();
+            Cgroup::open(&cgroup).unwrap().thaw().unwrap();
+        };
+
+        start_paused().await;
+        slowly(engine.kill(id.as_str(), None)).await.unwrap();
+        assert_eq!(engine.inspect(id.as_str()).await.unwrap().state.status, ContainerStatus::Exited);
+
+        start_paused().await;
+        slowly(engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true })).await.unwrap();
+        assert_eq!(engine.inspect(id.as_str()).await.unwrap_err().kind(), ErrorKind::NotFound);
         engine.close().await;
     });
 }

@@ -179,9 +179,14 @@ impl OciContainerRuntime {
         let pidfd = record.pidfd()?;
         sys::pidfd_send_signal(pidfd.as_fd(), signal)
             .map_err(io_error(format!("send signal {signal} to container {id}")))?;
-        // A frozen process does not die until it is thawed.
-        if status == OciContainerStatus::Paused && signal == libc::SIGKILL {
-            record.cgroup()?.thaw()?;
+
+        // On cgroup v1, a frozen process does not die until it is thawed. On v2, it may be dead and deleted already.
+        if status == OciContainerStatus::Paused
+            && signal == libc::SIGKILL
+            && let Err(error) = record.cgroup().and_then(|cgroup| Ok(cgroup.thaw()?))
+            && record.status() != OciContainerStatus::Stopped
+        {
+            return Err(error);
         }
         Ok(())
     }
