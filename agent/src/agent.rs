@@ -11,6 +11,7 @@ use crate::{Machine, config::NodeConfig, progress::ProgressPublisher, records::N
 /// A running agent.
 pub struct Agent {
     machine: Arc<dyn Machine>,
+    confirmed: CancellationToken,
     cancel: CancellationToken,
     loops: JoinSet<()>,
     /// Cancels all loops if the agent is dropped without being stopped.
@@ -46,18 +47,24 @@ impl Agent {
         let worker = Worker::load(machine.clone(), &config, records, progress, cancel.clone()).await;
         machine.agent_started().await;
         machine.restore_secrets().await;
+        let confirmed = worker.confirmation();
         let keeper = worker.clone();
         loops.spawn(async move { supervise("saving assignments", || keeper.run_save_loop()).await });
         let ending = cancel.clone();
         let run_sessions =
             move || session::run(config.dispatchers.clone(), config.node.clone(), worker.clone(), ending.clone());
         loops.spawn(supervise("session", run_sessions));
-        Self { machine, cancel, loops, _ends: ends }
+        Self { machine, confirmed, cancel, loops, _ends: ends }
     }
 
     /// Returns the machine that the agent manages.
     pub fn machine(&self) -> Arc<dyn Machine> {
         self.machine.clone()
+    }
+
+    /// Returns a token that is cancelled once the managers have sent the node's first assignments, or have refused it.
+    pub fn confirmation(&self) -> CancellationToken {
+        self.confirmed.clone()
     }
 
     /// Stops the agent; containers continue to run.

@@ -183,6 +183,11 @@ impl Worker {
         self.inner.confirmed.is_cancelled() || self.inner.started.elapsed() >= CONFIRMATION_TIMEOUT
     }
 
+    /// Returns a token that is cancelled once a manager has sent the node's assignments, or has refused the node.
+    pub(crate) fn confirmation(&self) -> CancellationToken {
+        self.inner.confirmed.clone()
+    }
+
     pub(crate) async fn wait_until_confirmed(&self) {
         let deadline = self.inner.started + CONFIRMATION_TIMEOUT;
         let _ = tokio::time::timeout_at(deadline, self.inner.confirmed.cancelled()).await;

@@ -219,8 +219,16 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: SwarmJoinOptions) ->
         supervisor.restart_node().await;
         return Err(error);
     }
+
+    // A timeout is not a failure, as the machine is already a member.
+    if tokio::time::timeout(REGISTRATION_TIMEOUT, supervisor.wait_until_registered()).await.is_err() {
+        tracing::warn!("this machine has joined the cluster, but has no assignments from its managers yet");
+    }
     Ok(())
 }
+
+/// How long a machine that has joined waits until it can take tasks.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Refuses to join another cluster while this machine runs projects, as they would not move there. Those that a
 /// `leave` has kept do not count: leaving is also the first step of joining again, and of restoring a snapshot.

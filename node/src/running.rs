@@ -352,6 +352,11 @@ impl RunningNode {
         Ok((Self { manager, agent, tasks, cancel }, now))
     }
 
+    /// See [`Agent::confirmation`].
+    pub(super) fn confirmation(&self) -> CancellationToken {
+        self.agent.confirmation()
+    }
+
     /// Waits until the control plane fails permanently.
     #[hoist_toolbox::boxed]
     pub async fn failed(&mut self) -> ManagerError {

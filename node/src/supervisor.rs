@@ -190,6 +190,13 @@ impl Supervisor {
         ended
     }
 
+    /// Waits until the managers have heard from this node's agent, so that they can give it tasks.
+    pub(super) async fn wait_until_registered(&self) {
+        if let Some(confirmation) = self.running.as_ref().map(RunningNode::confirmation) {
+            confirmation.cancelled().await;
+        }
+    }
+
     /// Starts this node in the role that its files define. If that fails, the node's status shows the error.
     pub(super) async fn restart_node(&mut self) {
         if let Err(error) = self.start_node().await {

@@ -189,3 +189,18 @@ fn the_tasks_of_a_lost_leader_run_elsewhere() {
     println!("elsewhere after {:?}", began.elapsed());
     assert_eq!(count(&nodes(&lab, other), "Down"), 1, "{:?}", nodes(&lab, other));
 }
+
+#[test]
+fn a_machine_can_take_tasks_as_soon_as_it_has_joined() {
+    let lab = TestLab::up(&["--managers", "1", "--workers", "1", "--no-swarm"]);
+    lab.hoist(&["-c", "lab-m1", "swarm", "init", "--advertise-addr", "10.213.0.1"]).ok();
+    let token = lab.hoist(&["-c", "lab-m1", "swarm", "join-token", "-q", "worker"]).ok();
+
+    // The connection that follows the admission takes a second, because its first packet is lost.
+    let lose_second = "add table ip late; add chain ip late in { type filter hook input priority 0; }; \
+                       add rule ip late in tcp dport 2377 tcp flags == syn numgen inc mod 1000 1 drop";
+    lab.lab(&["exec", "m1", "--", "nft", lose_second]).ok();
+
+    lab.hoist(&["-c", "lab-w1", "swarm", "join", "--token", token.trim(), "10.213.0.1:2377"]).ok();
+    assert_eq!(lab.hoist(&["-c", "lab-m1", "node", "ls", "--format", "{{.Status}}"]).ok(), "Ready\nReady\n");
+}
