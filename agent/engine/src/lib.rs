@@ -43,6 +43,7 @@ mod observe;
 mod query;
 mod record;
 mod rootfs;
+mod run_dir;
 mod runtimes;
 mod secrets;
 mod selinux;

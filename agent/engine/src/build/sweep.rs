@@ -36,7 +36,7 @@ pub(super) fn remove(run_dir: &Path) {
         // Most entries are not mounts.
         let _ = umount2(&entry.path(), MntFlags::MNT_DETACH);
     }
-    if let Err(error) = std::fs::remove_dir_all(run_dir) {
+    if let Err(error) = crate::run_dir::remove(run_dir) {
         tracing::warn!(%error, path = %run_dir.display(), "cannot remove the directory of a build");
     }
 }

@@ -473,7 +473,7 @@ pub(super) fn remove_run_dir(run_dir: &Path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             tracing::warn!(directory = %root.display(), %error, "a root file system is still mounted");
         }
-        _ => drop(std::fs::remove_dir_all(run_dir)),
+        _ => drop(crate::run_dir::remove(run_dir)),
     }
 }
 
