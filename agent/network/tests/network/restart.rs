@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc,
+        Arc, Barrier,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -100,17 +100,27 @@ fn published_ports_work_during_daemon_restart() {
             networks.attach(other, on("app", other)).await.unwrap();
         }
         drop(networks);
+
+        // Without the barrier, the start could be over before the thread runs.
+        let begin = Arc::new(Barrier::new(2));
         let is_ready = Arc::new(AtomicBool::new(false));
         let asking = std::thread::spawn({
-            let is_ready = is_ready.clone();
+            let (begin, is_ready) = (begin.clone(), is_ready.clone());
             move || {
-                let answers = std::iter::repeat_with(|| ask("127.0.0.1:8080")).take(10_000);
-                answers.take_while(|_| !is_ready.load(Ordering::Relaxed)).collect::<Result<Vec<_>, _>>()
+                begin.wait();
+                for _ in 0..10_000 {
+                    ask("127.0.0.1:8080").unwrap();
+                    if is_ready.load(Ordering::Relaxed) {
+                        break;
+                    }
+                }
             }
         });
+        begin.wait();
         let networks = machine.networks().await;
         is_ready.store(true, Ordering::Relaxed);
-        assert!(!asking.join().unwrap().unwrap().is_empty());
+        asking.join().unwrap();
+
         for container in others.iter().map(String::as_str).chain(["web"]) {
             networks.release(container).await.unwrap();
         }
