@@ -1,6 +1,7 @@
 //! The engine's public API.
 
 mod build;
+mod changes;
 mod cluster;
 mod data;
 mod exec;
@@ -33,7 +34,7 @@ use crate::inner::{EngineInner, EngineOptions};
 use crate::io::SupervisorStarter;
 use crate::lifecycle::recover;
 use crate::log_store::LogStore;
-use crate::metrics::{ContainerAction, EngineMetrics};
+use crate::metrics::EngineMetrics;
 use crate::model::*;
 use crate::runtimes::OciRuntimes;
 use crate::secrets::SecretDirs;
@@ -240,45 +241,6 @@ impl Engine {
         self.inner.ignored_settings(spec, planned).await
     }
 
-    /// Creates a container from an image that exists locally. If this fails, nothing is left behind.
-    ///
-    /// # Errors
-    /// If the spec is invalid; `Conflict` if the name is taken; `NotFound` if the image does not exist.
-    #[hoist_toolbox::boxed]
-    pub async fn create(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
-        self.inner.options.defaults.fill(&mut spec);
-        let warnings = crate::spec::check_limits(&spec, &self.inner.options.cgroup_parent)?;
-        let mut created = self.inner.metrics.time(ContainerAction::Create, self.inner.create(spec)).await?;
-        created.warnings.extend(warnings);
-        self.inner.create_standard_files(&created.id).await;
-        Ok(created)
-    }
-
-    /// Like [`create`](Self::create), for a container that is started immediately. Its record is written to the disk
-    /// while it starts, and [`start`](Self::start) returns when both are done. Until then, a power failure loses the
-    /// container.
-    ///
-    /// # Errors
-    /// The same as for [`create`](Self::create).
-    #[hoist_toolbox::boxed]
-    pub async fn create_to_start(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
-        self.inner.options.defaults.fill(&mut spec);
-        let warnings = crate::spec::check_limits(&spec, &self.inner.options.cgroup_parent)?;
-        let mut created = self.inner.metrics.time(ContainerAction::Create, self.inner.create_to_start(spec)).await?;
-        created.warnings.extend(warnings);
-        self.inner.create_standard_files(&created.id).await;
-        Ok(created)
-    }
-
-    /// Fills the empty volumes of a new container from its image, which otherwise happens at its first start.
-    ///
-    /// # Errors
-    /// Fails if the files cannot be copied; the volume then stays empty.
-    #[hoist_toolbox::boxed]
-    pub async fn fill_volumes(&self, name: &str) -> Result<()> {
-        self.inner.fill_volumes(name).await
-    }
-
     /// Gives an empty volume without driver options the files and permissions that an image has at `target`, if any.
     ///
     /// # Errors
@@ -286,52 +248,6 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn fill_volume_from_image(&self, volume: &str, image: &str, target: &str) -> Result<()> {
         self.inner.fill_volume_from_image(volume, image, target).await
-    }
-
-    /// Starts a container; returns when its command is running.
-    ///
-    /// # Errors
-    /// `NotModified` if the container is already running; `Start` with the exit code 125, 126 or 127.
-    #[hoist_toolbox::boxed]
-    pub async fn start(&self, name: &str) -> Result<()> {
-        self.start_with(name, HookRunner::Engine).await
-    }
-
-    /// Starts a container for a caller that may run its hooks itself.
-    ///
-    /// # Errors
-    /// Those of [`Self::start`].
-    #[hoist_toolbox::boxed]
-    pub async fn start_with(&self, name: &str, hooks: HookRunner) -> Result<()> {
-        let inner = self.inner.clone();
-        let name = name.to_owned();
-
-        // A caller may go away, as the agent does when its node changes its role. Half a start would leave a process
-        // that the engine does not know, beside which the next start would put a second one.
-        let starting =
-            tokio::spawn(async move { inner.metrics.time(ContainerAction::Start, inner.start(&name, hooks)).await });
-        starting.await.map_err(|error| crate::EngineError::Internal(format!("cannot start the container: {error}")))?
-    }
-
-    /// Saves the processes of a running container to a directory, and ends them unless the options keep them running.
-    ///
-    /// # Errors
-    /// `Conflict` if the container is not running or the checkpoint exists; `Checkpoint` if it fails: the container
-    /// then keeps running.
-    #[hoist_toolbox::boxed]
-    pub async fn checkpoint(&self, name: &str, options: CheckpointOptions) -> Result<()> {
-        self.inner.checkpoint(name, options, false).await
-    }
-
-    /// Like [`checkpoint`](Self::checkpoint), but includes the container's own files, so that another container from
-    /// the same image can be restored from it. If the container keeps running, its files are left out, as they would
-    /// not match its memory.
-    ///
-    /// # Errors
-    /// The same as for [`checkpoint`](Self::checkpoint).
-    #[hoist_toolbox::boxed]
-    pub async fn checkpoint_with_files(&self, name: &str, options: CheckpointOptions) -> Result<()> {
-        self.inner.checkpoint(name, options, true).await
     }
 
     /// Returns the names of a container's checkpoints; `dir` is the directory if they were created in a custom one.
@@ -352,69 +268,6 @@ impl Engine {
         self.inner.remove_checkpoint(name, checkpoint, dir).await
     }
 
-    /// Starts a container from a checkpoint.
-    ///
-    /// # Errors
-    /// `NoSuchCheckpoint`, and the errors of [`start`](Self::start).
-    #[hoist_toolbox::boxed]
-    pub async fn restore(&self, name: &str, checkpoint: &str, dir: Option<&Path>) -> Result<()> {
-        self.inner.metrics.time(ContainerAction::Start, self.inner.restore(name, checkpoint, dir)).await
-    }
-
-    /// Stops a container: runs its `pre_stop` hooks, sends its stop signal, and sends SIGKILL if it takes too long.
-    ///
-    /// # Errors
-    /// `NotModified` if the container is not running.
-    #[hoist_toolbox::boxed]
-    pub async fn stop(&self, name: &str, options: StopOptions) -> Result<()> {
-        self.inner.stop(name, &options).await
-    }
-
-    /// Stops a container if it is running, and starts it again.
-    ///
-    /// # Errors
-    /// The same as for [`stop`](Self::stop) and [`start`](Self::start).
-    #[hoist_toolbox::boxed]
-    pub async fn restart(&self, name: &str, options: StopOptions) -> Result<()> {
-        self.inner.restart(name, &options).await
-    }
-
-    /// Sends a signal (`KILL`, `SIGTERM`, `9`; `None` is SIGKILL) to the first process of a container.
-    ///
-    /// # Errors
-    /// `Conflict` if the container is not running.
-    #[hoist_toolbox::boxed]
-    pub async fn kill(&self, name: &str, signal: Option<&str>) -> Result<()> {
-        self.inner.kill(name, signal).await
-    }
-
-    /// Freezes all processes of a container.
-    ///
-    /// # Errors
-    /// `Conflict` if the container is not running, or already paused.
-    #[hoist_toolbox::boxed]
-    pub async fn pause(&self, name: &str) -> Result<()> {
-        self.inner.pause(name).await
-    }
-
-    /// Resumes the processes of a paused container.
-    ///
-    /// # Errors
-    /// `Conflict` if the container is not paused.
-    #[hoist_toolbox::boxed]
-    pub async fn unpause(&self, name: &str) -> Result<()> {
-        self.inner.unpause(name).await
-    }
-
-    /// Renames a container.
-    ///
-    /// # Errors
-    /// `Conflict` if the name is taken.
-    #[hoist_toolbox::boxed]
-    pub async fn rename(&self, name: &str, new: &str) -> Result<()> {
-        self.inner.rename(name, new).await
-    }
-
     /// Waits until a container meets a condition, such as having exited.
     ///
     /// # Errors
@@ -422,24 +275,6 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn wait(&self, name: &str, condition: WaitCondition) -> Result<WaitResult> {
         self.inner.wait(name, condition).await
-    }
-
-    /// Removes a container.
-    ///
-    /// # Errors
-    /// `Conflict` if the container is running and `force` is not set.
-    #[hoist_toolbox::boxed]
-    pub async fn remove(&self, name: &str, options: ContainerRemoveOptions) -> Result<()> {
-        self.inner.metrics.time(ContainerAction::Delete, self.inner.remove(name, options)).await
-    }
-
-    /// Changes the limits and the restart policy of a container; returns warnings.
-    ///
-    /// # Errors
-    /// If a limit cannot be set; the message names it.
-    #[hoist_toolbox::boxed]
-    pub async fn update(&self, name: &str, options: UpdateOptions) -> Result<Vec<String>> {
-        self.inner.update(name, options).await
     }
 
     /// Connects to the streams of a container's first process. If this happens before the start, no output is missed.
@@ -583,24 +418,6 @@ impl Engine {
         self.inner.links()
     }
 
-    /// Removes a link by its name, such as `web/db`.
-    ///
-    /// # Errors
-    /// `NoSuchContainer`, `Conflict` for the name of a container itself.
-    #[hoist_toolbox::boxed]
-    pub async fn unlink(&self, name: &str) -> Result<()> {
-        self.inner.unlink(name).await
-    }
-
-    /// Connects a container, running or not, to a network.
-    ///
-    /// # Errors
-    /// If the network operation fails.
-    #[hoist_toolbox::boxed]
-    pub async fn connect_network(&self, name: &str, attachment: hoist_proto::spec::NetworkAttachment) -> Result<()> {
-        self.inner.connect_network(name, attachment).await
-    }
-
     /// Finds a network that containers can be connected to: one of this machine, or an attachable one of the cluster.
     ///
     /// # Errors
@@ -608,23 +425,5 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn find_network(&self, name: &str) -> Result<hoist_network::Network> {
         self.inner.find_network(name).await
-    }
-
-    /// Disconnects a container from a network.
-    ///
-    /// # Errors
-    /// If the network operation fails.
-    #[hoist_toolbox::boxed]
-    pub async fn disconnect_network(&self, name: &str, network: &str, force: bool) -> Result<()> {
-        self.inner.disconnect_network(name, network, force).await
-    }
-
-    /// Removes containers that are not running.
-    ///
-    /// # Errors
-    /// If a container cannot be removed.
-    #[hoist_toolbox::boxed]
-    pub async fn prune(&self, options: PruneOptions) -> Result<PruneReport> {
-        self.inner.prune(&options).await
     }
 }

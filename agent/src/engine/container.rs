@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, PoisonError, Weak};
 
-use hoist_engine::{ContainerListOptions, ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout};
+use hoist_engine::{
+    Container, ContainerListOptions, ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout,
+};
 use hoist_proto::{
     label::{SPEC_HASH, TASK_SERVICE},
     spec::{Claim, HealthState, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
@@ -24,7 +26,7 @@ impl Containers for EngineMachine {
             return take(found.id.to_string());
         }
 
-        let found = engine.inspect(&task.name).await.ok()?;
+        let found = self.inspect_namesake(task).await.ok()?;
         // One that was created from another tool's definition must be adopted first.
         let labels = &found.effective.labels;
         let ours = labels.get(TASK_SERVICE).is_some_and(|service| *service == task.service.as_str())
@@ -169,6 +171,12 @@ impl Containers for EngineMachine {
 }
 
 impl EngineMachine {
+    /// Inspects the container with a task's name, whose creation or removal the node's last agent may have begun.
+    pub(super) async fn inspect_namesake(&self, task: &Task) -> Result<Container, EngineError> {
+        self.inner.engine.await_name(&task.name).await;
+        self.inner.engine.inspect(&task.name).await
+    }
+
     /// Stops the containers of tasks that the node has no record of.
     pub(super) async fn stop_unassigned(&self) {
         let engine = &self.inner.engine;

@@ -114,7 +114,7 @@ impl EngineMachine {
         }
 
         let name = &task.name;
-        let found = match engine.inspect(name).await {
+        let found = match self.inspect_namesake(task).await {
             Ok(found) if found.name == *name => found,
             Ok(_) => return Ok(None),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

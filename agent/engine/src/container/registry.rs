@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::{Arc, RwLock};
 
 use hoist_proto::id::ContainerId;
+use tokio::sync::Notify;
 
 use super::handle::ContainerHandle;
 use crate::record::links;
@@ -15,6 +16,8 @@ use crate::{EngineError, Result};
 #[derive(Default)]
 pub(crate) struct ContainerRegistry {
     inner: RwLock<ContainerIndexes>,
+    /// Signals that a reserved name has got its container, or is free again.
+    reservation_ended: Notify,
 }
 
 #[derive(Default)]
@@ -88,11 +91,27 @@ impl ContainerRegistry {
         let mut maps = self.write();
         if maps.by_name.get(name) == Some(id) {
             maps.by_name.remove(name);
+            self.reservation_ended.notify_waiters();
         }
     }
 
     pub(crate) fn insert(&self, handle: Arc<ContainerHandle>) {
         self.write().by_id.insert(handle.id.clone(), handle);
+        self.reservation_ended.notify_waiters();
+    }
+
+    /// Returns the container with this name. If it is being created, waits for the outcome of that.
+    pub(crate) async fn await_holder(&self, name: &str) -> Option<Arc<ContainerHandle>> {
+        loop {
+            let ended = self.reservation_ended.notified();
+            {
+                let maps = self.read();
+                if let Some(handle) = maps.by_id.get(maps.by_name.get(name)?) {
+                    return Some(handle.clone());
+                }
+            }
+            ended.await;
+        }
     }
 
     pub(crate) fn remove(&self, handle: &ContainerHandle) {
@@ -138,7 +157,22 @@ pub fn friendly_name(id: &ContainerId, is_taken: impl FnOnce(&str) -> bool) -> S
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn the_holder_of_a_reserved_name_is_awaited() {
+        let registry = ContainerRegistry::default();
+        let id = ContainerId::random();
+        registry.reserve("web", &id).unwrap();
+
+        let mut holder = std::pin::pin!(registry.await_holder("web"));
+        assert!(holder.as_mut().now_or_never().is_none());
+
+        registry.release_name("web", &id);
+        assert!(matches!(holder.now_or_never(), Some(None)));
+    }
 
     #[test]
     fn container_names_are_unique_and_validated() {

@@ -32,6 +32,14 @@ impl Engine {
         }
     }
 
+    /// Waits until a container of this name has been created or removed, if that is under way.
+    #[hoist_toolbox::boxed]
+    pub async fn await_name(&self, name: &str) {
+        if let Some(handle) = self.inner.registry.await_holder(name).await {
+            handle.wait_until(|cell| (cell.gone || !cell.removed).then_some(())).await;
+        }
+    }
+
     /// Returns the volumes and images that services and jobs need; `None` while no agent runs, as on a locked manager.
     #[hoist_toolbox::boxed]
     pub async fn resources_in_use(&self) -> Option<ResourcesInUse> {

@@ -57,13 +57,4 @@ impl Engine {
         self.inner.events.publish("volume", "destroy", EventActor { id: name.to_owned(), attributes });
         Ok(())
     }
-
-    /// Makes a container start without its published ports, or gives them to it.
-    ///
-    /// # Errors
-    /// `NoSuchContainer`, or if a port is taken.
-    #[hoist_toolbox::boxed]
-    pub async fn withhold_ports(&self, name: &str, withholds: bool) -> Result<()> {
-        self.inner.withhold_ports(&*self.inner.registry.find(name)?, withholds).await
-    }
 }

@@ -6,7 +6,7 @@ use tokio::io::AsyncRead;
 
 use super::Engine;
 use crate::metrics::ContainerAction;
-use crate::model::{ContainerStatus, CopyOptions, PathStat};
+use crate::model::{CopyOptions, PathStat};
 use crate::{EngineError, Result};
 
 impl Engine {
@@ -48,19 +48,6 @@ impl Engine {
         let places =
             handle.cell().state.device_places.iter().map(|path| path.trim_start_matches('/').to_owned()).collect();
         Ok((self.images().snapshot(handle.id.as_str()).await?.upper, places))
-    }
-
-    /// Gives a container that has never run the files of an uncompressed layer, instead of any that it has.
-    ///
-    /// # Errors
-    /// `Conflict` if the container has been started; if the layer cannot be unpacked.
-    pub async fn replace_files(&self, name: &str, layer: impl std::io::Read + Send + 'static) -> Result<()> {
-        let handle = self.inner.registry.find(name)?;
-        let _op = handle.op.lock().await;
-        if handle.status() != ContainerStatus::Created {
-            return Err(EngineError::Conflict(format!("container {name} has already been started")));
-        }
-        Ok(self.images().replace_snapshot(handle.id.as_str(), layer).await?)
     }
 
     /// Returns the properties of a file in a container. If the path ends in a symbolic link, that is not followed.
@@ -116,19 +103,5 @@ impl Engine {
         let changes = self.inner.metrics.time(ContainerAction::Changes, diff).await?;
         let places = handle.cell().state.device_places.clone();
         Ok(crate::files::without_mount_points(changes, &places))
-    }
-
-    /// Creates an image from a container; with `pause`, the container is paused meanwhile.
-    ///
-    /// # Errors
-    /// If the image store returns an error.
-    #[hoist_toolbox::boxed]
-    pub async fn commit(
-        &self,
-        name: &str,
-        options: hoist_image::CommitOptions,
-        pause: bool,
-    ) -> Result<hoist_image::Image> {
-        self.inner.metrics.time(ContainerAction::Commit, self.inner.commit(name, options, pause)).await
     }
 }

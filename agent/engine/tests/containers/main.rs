@@ -1,6 +1,7 @@
 //! Containers on a real kernel, from create to remove.
 #![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
+mod abandoned;
 mod apparmor;
 mod logs;
 mod monitor;
@@ -37,6 +38,8 @@ fn main() -> std::process::ExitCode {
             ("networks_connect_by_name", networks_connect_by_name),
             ("apparmor_profile_is_loaded_only_if_enabled", apparmor_profile_is_loaded_only_if_enabled),
             ("lifecycle_hooks_run_in_order", monitor::lifecycle_hooks_run_in_order),
+            ("abandoned_changes_run_to_their_end", abandoned::changes_run_to_their_end),
+            ("name_is_free_after_an_abandoned_removal", abandoned::name_is_free_after_an_abandoned_removal),
         ],
         &[
             ("storage_size_limit_is_enforced", storage_size_limit_is_enforced),
