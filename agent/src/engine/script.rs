@@ -52,15 +52,18 @@ fn add_driver_dependencies(files: &mut Vec<(String, PathBuf)>) {
     }
 }
 
-/// Parses lines such as `libc.so.6 => /lib/libc.so.6 (0x7f…)`; the loader's has only a path.
+/// Parses lines such as `libc.so.6 => /lib/libc.so.6 (0x7f…)`. The loader's has only a path, and so have those of
+/// preloaded libraries, which come before it.
 fn parse_libraries(listed: &str) -> Vec<(String, PathBuf)> {
-    let library = |line: &str| {
-        let (line, _address) = line.trim().rsplit_once(" (")?;
-        let (name, path) = line.split_once(" => ").unwrap_or((line, line));
-        let name = if name.starts_with('/') { LOADER_NAME } else { name };
+    let entries = || listed.lines().filter_map(|line| Some(line.trim().rsplit_once(" (")?.0));
+    let loader = entries().rfind(|entry| entry.starts_with('/'));
+
+    let library = |entry: &str| {
+        let (name, path) = entry.split_once(" => ").unwrap_or((entry, entry));
+        let name = if Some(entry) == loader { LOADER_NAME } else { name.rsplit('/').next()? };
         path.starts_with('/').then(|| (name.to_owned(), path.into()))
     };
-    listed.lines().filter_map(library).collect()
+    entries().filter_map(library).collect()
 }
 
 impl EngineMachine {
@@ -129,5 +132,12 @@ mod tests {
         let expected = [("libc.so.6", "/lib/libc-2.28.so"), ("ld.so", "/lib64/ld-linux-x86-64.so.2")];
         assert_eq!(parse_libraries(listed), expected.map(|(name, path)| (name.to_owned(), path.into())));
         assert_eq!(parse_libraries("hoist 0.1.0\n"), []);
+    }
+
+    #[test]
+    fn a_preloaded_library_is_not_taken_for_the_loader() {
+        let listed = "\t/opt/lib/libjemalloc.so.2 (0x1)\n\t/lib64/ld-linux-x86-64.so.2 (0x2)\n";
+        let expected = [("libjemalloc.so.2", "/opt/lib/libjemalloc.so.2"), ("ld.so", "/lib64/ld-linux-x86-64.so.2")];
+        assert_eq!(parse_libraries(listed), expected.map(|(name, path)| (name.to_owned(), path.into())));
     }
 }
