@@ -16,18 +16,22 @@ use crate::support::{
     noise, publish,
 };
 
-/// Returns the usual options with much shorter pauses and time limits.
+/// Returns the usual options with much shorter pauses. The time limits stay, so that a busy machine causes no retry.
 fn quick() -> ImageStoreOptions {
     let retry = RetryPolicy {
         first_pause: Duration::from_millis(20),
         longest_pause: Duration::from_secs(2),
-        connect: Duration::from_secs(2),
-        answer: Duration::from_millis(500),
-        layer_answer: Duration::from_secs(20),
-        stalled: Duration::from_millis(300),
-        mirror_rest: Duration::from_secs(60),
+        ..RetryPolicy::default()
     };
     ImageStoreOptions { retry, ..ImageStoreOptions::default() }
+}
+
+const SHORT_TIME_LIMIT: Duration = Duration::from_secs(2);
+
+/// Returns the options for a test of the time limits.
+fn impatient() -> ImageStoreOptions {
+    let retry = RetryPolicy { answer: SHORT_TIME_LIMIT, stalled: SHORT_TIME_LIMIT, ..quick().retry };
+    ImageStoreOptions { retry, ..quick() }
 }
 
 /// The reported progress.
@@ -64,7 +68,11 @@ struct MockRegistryFixture {
 
 impl MockRegistryFixture {
     async fn new(odd: MockRegistry) -> MockRegistryFixture {
-        MockRegistryFixture { odd, store: TempImageStore::with(quick()).await, heard: RecordedProgress::default() }
+        MockRegistryFixture::with(odd, quick()).await
+    }
+
+    async fn with(odd: MockRegistry, options: ImageStoreOptions) -> MockRegistryFixture {
+        MockRegistryFixture { odd, store: TempImageStore::with(options).await, heard: RecordedProgress::default() }
     }
 
     async fn pull_with(&self, name: &Reference, options: PullOptions) -> Result<Image, Error> {
@@ -239,11 +247,11 @@ async fn outages_are_retried_and_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_stalled_transfers_time_out() {
-    let case = MockRegistryFixture::new(MockRegistry::start()).await;
+    let case = MockRegistryFixture::with(MockRegistry::start(), impatient()).await;
     let data = noise(0, 1 << 20);
     case.odd.image("a:1", &[&data], no_change);
     // This takes longer than small requests may: a cache first fetches the layer, and a registry first stores it.
-    let slow = |answer| MockResponse { pause: Duration::from_millis(700), ..answer };
+    let slow = |answer| MockResponse { pause: SHORT_TIME_LIMIT * 3 / 2, ..answer };
     let whole = MockResponse { body: layer(&data), ..MockResponse::new(200) };
     case.odd.misbehave(first(1, "GET", blob(&data).to_string(), slow(whole.clone())));
     let image = case.pull("a:1").await.unwrap();
@@ -254,8 +262,7 @@ async fn only_stalled_transfers_time_out() {
     assert_eq!(case.heard.retried(), 0);
 
     // A transfer that stalls in the middle is resumed there.
-    let case =
-        MockRegistryFixture { store: TempImageStore::with(quick()).await, heard: RecordedProgress::default(), ..case };
+    let case = MockRegistryFixture::with(case.odd, impatient()).await;
     case.odd.misbehave(first(1, "GET", blob(&data).to_string(), MockResponse { stall_at: Some(300_000), ..whole }));
     case.odd.requests();
     case.pull("a:1").await.unwrap();
@@ -409,7 +416,7 @@ async fn hanging_mirror_is_tried_only_once() {
     let nowhere = Some("http://127.0.0.1:1".to_owned());
     let proxies = RegistryProxies { http: nowhere.clone(), https: nowhere, none_for: Some(String::new()) };
     let mirrors = [&hanging, &working].map(|odd| format!("http://{}", odd.address())).to_vec();
-    let store = TempImageStore::with(ImageStoreOptions { mirrors, proxies, ..quick() }).await;
+    let store = TempImageStore::with(ImageStoreOptions { mirrors, proxies, ..impatient() }).await;
     let name = Reference::parse("a:1").unwrap();
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
