@@ -33,7 +33,7 @@ struct SchedulerLoopState {
     fresh: BTreeSet<PendingTaskKey>,
     /// Tasks for which no node was suitable; they are retried when resources are freed or a node changes.
     waiting: BTreeSet<PendingTaskKey>,
-    /// Tasks that wait for another task to be created, or to stop.
+    /// Tasks that wait for another task to be created or to stop, or for the nodes to report.
     followers: BTreeSet<PendingTaskKey>,
 }
 
@@ -210,16 +210,7 @@ fn place(
         NodeAffinity::With { node, container } => {
             on(node).map_err(|why| format!("must run on the node of container {container}: {why}"))
         }
-        NodeAffinity::Waits(why) => {
-            memory.followers.insert(by_age(task));
-            // This is a temporary condition, not a failure.
-            return match *task.status.message == *why && task.status.error.is_none() {
-                true => Ok(()),
-                false => {
-                    tx.modify::<Task>(&task.id, |task| (task.status.message, task.status.error) = (why.into(), None))
-                }
-            };
-        }
+        NodeAffinity::Waits(why) => return postpone(tx, memory, task, &why),
     };
     match placed {
         Ok(placed) => {
@@ -243,6 +234,8 @@ fn place(
                 task.status.error = None;
             })
         }
+        // Commands, revisions and the queue take an error for a failure.
+        Err(_) if awaits_nodes(&memory.snapshot) => postpone(tx, memory, task, "waiting until the nodes have reported"),
         Err(why) => {
             memory.waiting.insert(by_age(task));
             if task.status.error.as_ref() == Some(&why) {
@@ -251,6 +244,27 @@ fn place(
             tx.modify::<Task>(&task.id, |task| task.status.error = Some(why))
         }
     }
+}
+
+/// Lets a task wait for a temporary condition, which is not a failure.
+fn postpone(tx: &mut Tx<'_>, memory: &mut SchedulerLoopState, task: &Task, why: &str) -> Result<(), StoreError> {
+    memory.followers.insert(by_age(task));
+    if *task.status.message == *why && task.status.error.is_none() {
+        return Ok(());
+    }
+
+    tx.modify::<Task>(&task.id, |task| (task.status.message, task.status.error) = (why.into(), None))
+}
+
+/// Returns whether a node has yet to contact this leader, after an election or the start of the daemon. Within seconds, it
+/// is ready or late. A machine that has joined and never reported has no such deadline, so it does not count.
+fn awaits_nodes(snapshot: &SchedulerSnapshot) -> bool {
+    let is_own = snapshot.nodes().len() == 1;
+
+    snapshot.nodes().any(|node| {
+        let has_reported = !node.description.architecture.is_empty();
+        node.status.state == NodeState::Unknown && !node.status.late && (has_reported || is_own)
+    })
 }
 
 /// Returns why a task has to wait because of the one that it replaces, if it has to.
@@ -293,4 +307,64 @@ fn place_anywhere(snapshot: &mut SchedulerSnapshot, task: &Task) -> Result<TaskP
 
 fn is_pending(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.desired <= TaskState::Running && !awaits_queue(task)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestControlPlane;
+
+    const ON_FIRST_NODE: &str =
+        "services: {web: {image: web, deploy: {placement: {constraints: [node.hostname==node1]}}}}";
+
+    async fn change_first_node(world: &TestControlPlane, change: impl FnOnce(&mut Node) + Send) {
+        let id = world.store.view(|tables| tables.nodes().iter().find(|node| node.manager).unwrap().id.clone());
+        world.store.update(|tx| tx.modify::<Node>(&id, change)).await.unwrap();
+    }
+
+    /// Returns a cluster with a task for its first node, which has not contacted the leader yet.
+    async fn with_silent_node(nodes: u32, architecture: &str) -> TestControlPlane {
+        let world = TestControlPlane::new(nodes).await;
+        change_first_node(&world, |node| {
+            node.status.state = NodeState::Unknown;
+            node.description.architecture = architecture.into();
+        })
+        .await;
+
+        world.up(ON_FIRST_NODE).await;
+        world
+    }
+
+    /// Returns the state of the only task, and whether it has an error.
+    async fn outcome(world: &TestControlPlane) -> (TaskState, bool) {
+        world.settle().await;
+        let status = world.store.view(|tables| tables.tasks().iter().next().unwrap().status.clone());
+        (status.state, status.error.is_some())
+    }
+
+    #[tokio::test]
+    async fn a_task_waits_without_an_error_for_a_node_that_is_about_to_report() {
+        for (nodes, architecture) in [(1, ""), (3, "x86_64")] {
+            let world = with_silent_node(nodes, architecture).await;
+            assert_eq!(outcome(&world).await, (TaskState::Pending, false));
+
+            change_first_node(&world, |node| node.status.state = NodeState::Ready).await;
+            assert_eq!(outcome(&world).await, (TaskState::Assigned, false));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_wait_ends_when_the_node_is_late() {
+        let world = with_silent_node(3, "x86_64").await;
+        assert_eq!(outcome(&world).await, (TaskState::Pending, false));
+
+        change_first_node(&world, |node| node.status.late = true).await;
+        assert_eq!(outcome(&world).await, (TaskState::Pending, true));
+    }
+
+    #[tokio::test]
+    async fn no_task_waits_for_a_machine_that_has_joined_and_never_reported() {
+        let world = with_silent_node(3, "").await;
+        assert_eq!(outcome(&world).await, (TaskState::Pending, true));
+    }
 }

@@ -118,6 +118,11 @@ impl SchedulerSnapshot {
         snapshot
     }
 
+    /// Returns the nodes as the snapshot knows them; the store may be ahead.
+    pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Node> {
+        self.nodes.iter().map(|state| &*state.node)
+    }
+
     /// Updates whether parts of GPUs can replace whole ones, which depends on all nodes.
     fn compare_devices(&mut self) {
         let stand_ins = gpu_fallbacks(self.nodes.iter().map(|state| state.node.description.devices.as_slice()));
