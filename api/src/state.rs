@@ -8,7 +8,10 @@ use std::{
 use hoist_cluster::Member;
 use hoist_engine::Engine;
 use hoist_manager::control::ControlApi;
-use hoist_proto::clock::{SharedClock, Timestamp};
+use hoist_proto::{
+    clock::{SharedClock, Timestamp},
+    spec::ResourcesInUse,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{build::BuildApiState, error::ApiError, history, hoist::dashboard::DashboardControl, proxy::RemoteExecs};
@@ -103,6 +106,14 @@ impl ApiState {
             }
             ApiError::unavailable("This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.")
         })
+    }
+
+    /// Returns the volumes and images that must not be removed; see [`Engine::resources_in_use`].
+    pub(crate) async fn resources_in_use(&self) -> Option<ResourcesInUse> {
+        if let Some(control) = self.member.control() {
+            control.await_reports_of_removed(|id| self.engine.resolve(id).is_ok()).await;
+        }
+        self.engine.resources_in_use().await
     }
 
     /// Returns the current time.

@@ -151,7 +151,7 @@ async fn check_unneeded(state: &ApiState, name: &str) -> Result<ClaimHolders, Ap
         return Ok(ClaimHolders::none());
     }
 
-    let in_use = state.engine.resources_in_use().await.unwrap_or_default();
+    let in_use = state.resources_in_use().await.unwrap_or_default();
     if let Some(user) = in_use.volumes.get(name) {
         return Err(ApiError::conflict(format!(
             "volume is in use: {name} by {user}; remove that first, or use --force"
@@ -180,7 +180,7 @@ pub async fn prune(
     let filters = params.filters()?.only(&["all", "label", "label!"])?;
     // Before version 1.42, named volumes were removed too.
     let all = filters.flag("all")?.unwrap_or(version < ApiVersion(1, 42));
-    let (keep, holders) = match state.engine.resources_in_use().await {
+    let (keep, holders) = match state.resources_in_use().await {
         Some(in_use) => (in_use.volumes.into_keys().collect(), in_use.claim_holders),
         None if all => {
             return Err(ApiError::unavailable(

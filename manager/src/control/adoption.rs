@@ -4,6 +4,7 @@
 //! the control plane. Nothing here touches a container.
 
 mod reboot;
+mod removal;
 mod stand_in;
 
 use std::{

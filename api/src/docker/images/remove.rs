@@ -79,7 +79,7 @@ pub async fn prune(
 /// Returns the images that services and jobs need, now or for a rollback, as if stopped containers used them.
 async fn needed_by_services(state: &ApiState) -> Vec<ContainerUse> {
     let mut uses = Vec::new();
-    for image_name in state.engine.resources_in_use().await.unwrap_or_default().images {
+    for image_name in state.resources_in_use().await.unwrap_or_default().images {
         if let Ok(image) = state.engine.images().get(&image_name).await {
             uses.push(ContainerUse { container: String::new(), image: image.id, image_name, running: false });
         }
