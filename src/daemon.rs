@@ -187,7 +187,15 @@ async fn serve(
         servers.spawn_on(listener.serve(components.state.clone(), stop.clone()), requests);
     }
     for listener in listeners {
-        servers.spawn_on(hoist_api::serve(listener, router.clone(), stop.clone()), requests);
+        let member = components.state.member.clone();
+        let router = router.clone();
+        let stop = stop.clone();
+
+        let serving = async move {
+            stop.run_until_cancelled(member.wait_until_described()).await;
+            hoist_api::serve(listener, router, stop).await;
+        };
+        servers.spawn_on(serving, requests);
     }
     let devices = components.state.engine.devices().clone();
     let measuring = tokio::spawn(supervise("devices", move || measure(devices.clone())));

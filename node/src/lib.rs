@@ -25,7 +25,10 @@ mod serve;
 mod supervisor;
 mod tunnel;
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::{
+    sync::{Arc, OnceLock, PoisonError, RwLock},
+    time::Duration,
+};
 
 use hoist_engine::Engine;
 use hoist_link::{NodeLink, UnlockKey};
@@ -198,6 +201,19 @@ impl Member {
         }
     }
 
+    /// On a standalone machine, waits until the agent has described it. Before that, a command would find a machine that
+    /// is not ready and has no CPUs.
+    #[hoist_toolbox::boxed]
+    pub async fn wait_until_described(&self) {
+        // A GPU's driver or a full disk may hold the agent up, and most commands do not need it.
+        const TIMEOUT: Duration = Duration::from_secs(5);
+
+        let Some((control, node)) = self.control().zip(self.node()).filter(|_| !self.is_active()) else { return };
+        if tokio::time::timeout(TIMEOUT, control.wait_until_ready(&node)).await.is_err() {
+            tracing::warn!("the agent has not described this machine yet, so services and jobs cannot start");
+        }
+    }
+
     /// Returns the leader's raft id, on a manager.
     pub fn leader(&self) -> Option<u64> {
         self.now().leadership.map(|leadership| leadership.status().leader)
@@ -287,7 +303,9 @@ impl Member {
     /// Fails if this machine is not in a cluster, or is a manager and `force` is not set.
     #[hoist_toolbox::boxed]
     pub async fn leave(&self, force: bool) -> Result<(), MemberError> {
-        self.ask(|done| MembershipCommand::Leave { force, done }).await
+        self.ask(|done| MembershipCommand::Leave { force, done }).await?;
+        self.wait_until_described().await;
+        Ok(())
     }
 
     /// Starts a manager whose keys are locked.

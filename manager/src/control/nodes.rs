@@ -1,6 +1,6 @@
 //! Queries and updates nodes.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
@@ -31,6 +31,13 @@ impl ControlApi {
     /// Fails if no node matches, or if several do.
     pub fn node(&self, name: &str) -> Result<Node, ControlError> {
         self.inner.store.view(|tables| find(tables, name))
+    }
+
+    /// Waits until a node's agent has described it to the present leader.
+    #[hoist_toolbox::boxed]
+    pub async fn wait_until_ready(&self, id: &NodeId) {
+        let is_ready = |node: &Arc<Node>| node.status.state == NodeState::Ready;
+        self.inner.store.wait_for(|tables| tables.nodes().get(id).is_some_and(is_ready).then_some(())).await;
     }
 
     /// Waits until a node that has just joined takes part: its agent is connected, and it has an address on the routing
