@@ -84,6 +84,8 @@ fn each_damaged_file_is_named_or_does_no_harm() {
     )
     .ok();
     shop.lab(&["kill", "m1"]).ok();
+    // Now and then, the kill itself leaves such a file.
+    fs::write(shop.data_root("m1").join("agent/.tmp-0123"), "{").unwrap();
 
     let root = shop.data_root("m1").display().to_string();
     let files = shop.shell("m1", &format!("cp -ax {root} sound; cd sound; {LIST_FILES}")).ok();
@@ -108,6 +110,7 @@ fn each_damaged_file_is_named_or_does_no_harm() {
 
     let is_listed = |file: &str| {
         let (directory, name) = file.rsplit_once('/').unwrap_or(("", file));
+        let name = if name.starts_with(".tmp-") { ".tmp-*" } else { name };
         guide.contains(&format!("{name}`")) || guide.contains(&format!("`{directory}/*"))
     };
     assert_eq!(files.lines().filter(|file| !is_listed(file)).collect::<Vec<_>>(), [""; 0]);
