@@ -1,10 +1,17 @@
-//! Compiles the programs that run inside containers: static executables, with the compiler that compiles Hoist.
+//! Decides whether the binary has the daemon. If so, compiles the programs that run inside containers: static
+//! executables, with the compiler that compiles Hoist.
 #![allow(clippy::print_stdout)] // a build script speaks to cargo through its output
 
 use std::{env, error::Error, path::Path, process::Command};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rustc-check-cfg=cfg(with_daemon)");
+    if env::var_os("CARGO_FEATURE_DAEMON").is_none() || env::var("CARGO_CFG_TARGET_OS")? != "linux" {
+        return Ok(());
+    }
+
+    println!("cargo:rustc-cfg=with_daemon");
     program("hello", "src/builtin/web")?;
     program("steps", "src/builtin/steps")
 }

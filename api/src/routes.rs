@@ -296,6 +296,7 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/queue/nodes", || get(hoist::jobs::nodes)).for_workers(),
     leader("/hoist/v1/queue/nodes/{name}", || post(hoist::jobs::change_node)).for_workers(),
     leader("/hoist/v1/queue/check", || post(hoist::jobs::check)).for_workers(),
+    here("/hoist/v1/queue/caller", || get(hoist::job_caller::get)).for_workers(),
     here("/hoist/v1/queue/images", || get(hoist::job_images::find).post(hoist::job_images::upload)).for_workers(),
     leader("/hoist/v1/queue/code", || post(hoist::job_code::upload)).for_workers(),
     leader("/hoist/v1/queue/code/stamps", || post(hoist::job_code::stamps)).for_workers(),

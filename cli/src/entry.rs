@@ -11,15 +11,15 @@ use clap::{
     CommandFactory, FromArgMatches,
     error::{ContextKind, ContextValue, ErrorKind},
 };
+use hoist_cli_base::edition::{Edition, EmbeddedProgram, MachineCommand};
 use hoist_toolbox::{parse_bool, suggest};
 
 use super::{
     CommandResult, Context, Exit,
     args::{Cli, Command, GlobalFlags, LogLevel, session::SessionCommand, system::SystemCommand},
-    client::{Autostart, Client, DaemonHost, TlsFiles},
+    client::{Client, TlsFiles},
     client_plugin::PluginCall,
-    commands::{self, daemon::DaemonEntryPoints},
-    completion,
+    commands, completion,
     contexts::{self, ContextStore, DaemonSelection, env},
     failure::Failure,
     help, invalid_value,
@@ -27,19 +27,17 @@ use super::{
     printer::Printer,
 };
 
+/// Runs the client alone, with the arguments of this process.
+pub fn client_main() -> ExitCode {
+    main(std::env::args_os(), Edition::Client)
+}
+
 /// Runs a command line.
-pub fn main(args: impl Iterator<Item = OsString>, daemon: DaemonEntryPoints) -> ExitCode {
+pub fn main(args: impl Iterator<Item = OsString>, edition: Edition) -> ExitCode {
     let printer = Printer::new();
     let mut args = args;
     let program = args.next().unwrap_or_default();
     let program = Path::new(&program).file_name().unwrap_or_default();
-    // Podman and containerd accept only the path of an OCI runtime, without arguments.
-    if program == OsStr::new(OCI_RUNTIME_NAME) {
-        return oci(args).into();
-    }
-    if let Some((_, command)) = hoist_apptainer::PROGRAM_NAMES.iter().find(|(name, _)| program == OsStr::new(name)) {
-        return ExitCode::from(hoist_apptainer::main(command.iter().map(OsString::from).chain(args)));
-    }
     // Scripts and programs call Slurm's commands by their names.
     let command = commands::job::slurm::SLURM_COMMAND_NAMES.iter().find(|name| program == OsStr::new(name));
     if let Some(mut of_job) = command.and_then(|name| commands::job::slurm::command_of_job(name)) {
@@ -54,7 +52,7 @@ pub fn main(args: impl Iterator<Item = OsString>, daemon: DaemonEntryPoints) -> 
     let outcome = match &args[1..] {
         // Installers read Docker's version from this line.
         [flag] if printer.is_docker() && (flag == "-v" || flag == "--version") => print_docker_version(printer),
-        _ => run(args, daemon, printer),
+        _ => run(args, edition, printer),
     };
     match outcome {
         Ok(exit) => exit.into(),
@@ -70,23 +68,14 @@ fn print_docker_version(printer: Printer) -> CommandResult {
     Ok(Exit::OK)
 }
 
-/// The name under which the binary acts only as an OCI runtime. It is meant for links, as some engines accept only a
-/// path.
-const OCI_RUNTIME_NAME: &str = "hoist-oci";
-
-/// Runs the OCI runtime's command line. `words` begins with its first option or command.
-fn oci(words: impl Iterator<Item = OsString>) -> Exit {
-    Exit((hoist_runtime::cli::main(words) & 0xff) as u8)
-}
-
-fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> CommandResult {
+fn run(args: Vec<OsString>, edition: Edition, printer: Printer) -> CommandResult {
     // The OCI runtime parses its own arguments.
     if args.get(1).is_some_and(|word| word == "oci") {
-        return Ok(oci(args.into_iter().skip(2)));
+        return run_words(edition, EmbeddedProgram::Oci, args[2..].to_vec());
     }
     // Must run before any thread is started, because the process may enter a user namespace.
     if args.get(1).is_some_and(|word| word == "apptainer") {
-        return Ok(Exit(hoist_apptainer::main(args.into_iter().skip(2))));
+        return run_words(edition, EmbeddedProgram::Apptainer, args[2..].to_vec());
     }
     if args.get(1).is_some_and(|word| word == hoist_ssh::SFTP_SERVER_COMMAND) {
         hoist_ssh::serve_files()?;
@@ -99,7 +88,7 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
         args.push("--help".into());
     }
     if args.get(1).is_some_and(|word| word == completion::COMPLETE_COMMAND) {
-        completion::print_candidates(&args[2..], printer, reach);
+        completion::print_candidates(&args[2..], printer, |global| reach(edition, global));
         return Ok(Exit::OK);
     }
     if help::is_requested(&args[1..]) {
@@ -108,7 +97,9 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
     }
     let cli = match parse(args.clone()) {
         Ok(cli) => cli,
-        Err(error) if error.kind() == ErrorKind::InvalidSubcommand => return run_plugin(&args, &error, printer),
+        Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
+            return run_plugin(edition, &args, &error, printer);
+        }
         Err(error) => return usage(&error, printer),
     };
     let Cli { mut global, command } = cli;
@@ -117,35 +108,35 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
     if !contexts::is_explicit(&choice(&global)) {
         global.context = commands::project_context(&command);
     }
+
+    let on_machine = |command: MachineCommand| edition.machine(command.name())?.run(command, &global, printer);
     match command {
-        Command::Daemon(flags) => commands::daemon::run(daemon, *flags, printer),
+        Command::Daemon(flags) => on_machine(MachineCommand::Daemon(flags)),
         Command::Context { command } => commands::context::run(
             command,
             &choice(&global),
             &ContextStore::in_config_dir(&config_dir(&global)),
             printer,
         ),
-        Command::Lab { command } => commands::lab::run(
-            command,
-            &global.data_root,
-            &global.run_root,
-            &ContextStore::in_config_dir(&config_dir(&global)),
-            printer,
-        ),
-        Command::System { command: SystemCommand::Check { format, strict } } => {
-            let daemon = reach(&global).map(|(client, _)| client);
-            commands::system::check::run(daemon, &global.data_root, format.format.as_deref(), strict, printer)
+        Command::Lab { command } => {
+            on_machine(MachineCommand::Lab { command, contexts: ContextStore::in_config_dir(&config_dir(&global)) })
         }
-        Command::Session { command: SessionCommand::SshConfig(args) } => commands::session::ssh_config(&args, printer),
+        Command::System { command: SystemCommand::Check { format, strict } } => {
+            let daemon = reach(edition, &global).map(|(client, _)| Box::new(client));
+            on_machine(MachineCommand::Check { daemon, format: format.format, is_strict: strict })
+        }
+        Command::Session { command: SessionCommand::SshConfig(args) } => {
+            commands::session::ssh_config(&args, &choice(&global), printer)
+        }
         Command::Completion(args) => commands::completion::run(args, printer),
-        Command::Unshare(args) => commands::unshare::run(args, &global.data_root, &global.run_root),
-        Command::Oci(args) => Ok(oci(args.args.into_iter())),
-        Command::Apptainer(args) => Ok(Exit(hoist_apptainer::main(args.args.into_iter()))),
+        Command::Unshare(args) => on_machine(MachineCommand::Unshare(args)),
+        Command::Oci(args) => run_words(edition, EmbeddedProgram::Oci, args.args),
+        Command::Apptainer(args) => run_words(edition, EmbeddedProgram::Apptainer, args.args),
         mut command => {
             let config_dir = config_dir(&global);
             let preferences = ClientPreferences::load(&config_dir)?;
             let for_queue = commands::is_for_queue(&command);
-            let client = client(&global, for_queue)?.with_headers(preferences.headers()?);
+            let client = client(edition, &global, for_queue)?.with_headers(preferences.headers()?);
             let client = if for_queue { client.for_queue() } else { client };
             let client = if log_level == LogLevel::Debug { client.with_trace(printer) } else { client };
             preferences.fill(&mut command, &client.host().to_string());
@@ -154,7 +145,7 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
             }
             let proxies = preferences.proxies(&client.host().to_string());
             let name = contexts::current(&choice(&global), &ContextStore::in_config_dir(&config_dir))?;
-            let context = Context { printer, client, name, config_dir, proxies };
+            let context = Context { edition, printer, client, name, config_dir, proxies };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let outcome = runtime.block_on(commands::dispatch(&context, command));
             // A pending read of standard input must not delay the exit.
@@ -167,13 +158,17 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
     }
 }
 
+fn run_words(edition: Edition, program: EmbeddedProgram, words: Vec<OsString>) -> CommandResult {
+    edition.machine(program.name())?.run_words(program, words)
+}
+
 /// Runs the plugin that has the name of an unknown command. Without one, reports the parser's error.
-fn run_plugin(args: &[OsString], error: &clap::Error, printer: Printer) -> CommandResult {
+fn run_plugin(edition: Edition, args: &[OsString], error: &clap::Error, printer: Printer) -> CommandResult {
     let Some(call) = PluginCall::parse(args) else { return usage(error, printer) };
     let config_dir = config_dir(&call.global);
     let Some(program) = call.find_program(&config_dir) else { return usage(error, printer) };
 
-    let client = client(&call.global, false)?;
+    let client = client(edition, &call.global, false)?;
     let context = contexts::current(&choice(&call.global), &ContextStore::in_config_dir(&config_dir))?;
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -449,21 +444,15 @@ fn choice(global: &GlobalFlags) -> DaemonSelection {
 }
 
 /// Returns the client for `-H`, `--context`, `HOIST_HOST`, `DOCKER_HOST` or the current context. Without any of them it
-/// uses the socket in the run root, and starts the daemon if necessary.
-fn client(global: &GlobalFlags, for_queue: bool) -> Result<Client, Failure> {
-    if let Some(client) = contexts::client(&choice(global), &ContextStore::in_config_dir(&config_dir(global)))? {
-        return Ok(client);
-    }
-    let autostart = Autostart::new(&global.data_root, &global.run_root, for_queue);
-    Ok(Client::new(DaemonHost::from_run_root(&autostart.run_root), Some(autostart)))
+/// uses the socket in the run root.
+fn client(edition: Edition, global: &GlobalFlags, for_queue: bool) -> Result<Client, Failure> {
+    let named = contexts::client(&choice(global), &ContextStore::in_config_dir(&config_dir(global)))?;
+    Ok(named.unwrap_or_else(|| edition.local_daemon(global, for_queue)))
 }
 
 /// Returns the client for the chosen daemon without starting it, and the directory of the client's configuration.
-fn reach(global: &GlobalFlags) -> Option<(Client, PathBuf)> {
-    let dir = config_dir(global);
-    let named = contexts::client(&choice(global), &ContextStore::in_config_dir(&dir)).ok()?;
-    let own = || DaemonHost::from_run_root(&Autostart::new(&global.data_root, &global.run_root, false).run_root);
-    Some((named.unwrap_or_else(|| Client::new(own(), None)), dir))
+fn reach(edition: Edition, global: &GlobalFlags) -> Option<(Client, PathBuf)> {
+    Some((client(edition, global, false).ok()?.without_autostart(), config_dir(global)))
 }
 
 fn config_dir(global: &GlobalFlags) -> PathBuf {

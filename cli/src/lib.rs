@@ -5,6 +5,8 @@
 //!
 //! The other commands are in `hoist-cli-engine`, `hoist-cli-compose` and `hoist-cli-cluster`, and what all of them use
 //! is in `hoist-cli-base`. A change only compiles its own crate and those above it.
+//!
+//! None of these crates needs Linux or the daemon's crates. What does is in `hoist-cli-local`.
 
 #![forbid(unsafe_code)]
 
@@ -17,9 +19,9 @@ mod invalid_value;
 pub mod preferences;
 
 pub use args::daemon::{DaemonFlags, InvalidDaemonFlag};
-pub use commands::daemon::DaemonEntryPoints;
-pub use entry::main;
+pub use entry::{client_main, main};
 pub use hoist_args as args;
 pub use hoist_cli_base::{
-    CommandResult, Context, Exit, client, contexts, credentials, failure, format, printer, progress, spec, stream,
+    CommandResult, Context, Exit, client, contexts, credentials, edition::Edition, failure, format, printer, progress,
+    spec, stream,
 };

@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use hoist_image::unpack::{UnpackOptions, remove_tree, unpack};
-use hoist_image::{ImageStore, ImageStoreOptions};
+use hoist_image::{ImageStore, RegistryOptions};
 
 const TAR_BLOCK_BYTES: usize = 512;
 
@@ -41,7 +41,7 @@ pub fn image_archive(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("cannot create the runtime");
     runtime.block_on(async {
         let images =
-            ImageStore::open(place.path(), ImageStoreOptions::default()).await.expect("cannot open an empty store");
+            ImageStore::open(place.path(), RegistryOptions::default()).await.expect("cannot open an empty store");
         if let Ok(loaded) = images.load(std::io::Cursor::new(data), Vec::new(), std::sync::Arc::new(())).await {
             for image in loaded {
                 images.get(&image.id.to_string()).await.expect("a loaded image should exist");

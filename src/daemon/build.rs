@@ -40,8 +40,8 @@ pub async fn build(
     api_socket: Option<PathBuf>,
     stop: CancellationToken,
 ) -> Result<DaemonComponents, DaemonError> {
-    let usual = hoist_image::ImageStoreOptions::default();
-    let images_options = hoist_image::ImageStoreOptions {
+    let usual = hoist_image::RegistryOptions::default();
+    let images_options = hoist_image::RegistryOptions {
         insecure_registries: settings.insecure_registries.clone(),
         mirrors: settings.registry_mirrors.clone(),
         mirrors_by_registry: settings.mirrors.clone(),
@@ -54,7 +54,6 @@ pub async fn build(
         max_downloads: settings.max_concurrent_downloads.unwrap_or(usual.max_downloads),
         max_uploads: settings.max_concurrent_uploads.unwrap_or(usual.max_uploads),
         max_attempts: settings.max_download_attempts.unwrap_or(usual.max_attempts),
-        builtin: Some(crate::builtin::HELLO_IMAGE),
         ..usual
     };
     let mut networks_options = hoist_network::NetworksConfig::new(&roots.data, &roots.run);
@@ -78,8 +77,10 @@ pub async fn build(
     let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
     // The image store and the networks are independent, so open them concurrently.
-    let (images, networks) =
-        tokio::join!(ImageStore::open(&roots.data, images_options), Networks::open(networks_options));
+    let (images, networks) = tokio::join!(
+        ImageStore::open_with_builtin(&roots.data, images_options, Some(crate::builtin::HELLO_IMAGE)),
+        Networks::open(networks_options)
+    );
     let images = images.map_err(DaemonError::part("cannot open the image store"))?;
     let networks = networks.map_err(DaemonError::part("cannot initialize networking"))?;
     tracing::debug!("opened the image store and networks");

@@ -69,7 +69,7 @@ fn last_process() -> Option<Pid> {
 /// containers, and nothing would be left to stop them.
 #[allow(clippy::exit)] // the new process takes over, as it would with execve(2)
 pub fn continue_as(mut daemon: Command) -> std::io::Error {
-    if std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS_ENV).is_none() {
+    if std::env::var_os(hoist_cli_local::TEMPORARY_ROOTS_ENV).is_none() {
         return daemon.exec();
     }
     let job = last_process().map_or(0, |pid| pid.as_raw_nonzero().get());
@@ -81,7 +81,7 @@ pub fn continue_as(mut daemon: Command) -> std::io::Error {
 
 /// Removes the temporary roots of a finished job. A root with named volumes is kept, as they may hold results.
 pub fn remove_temporary_roots() {
-    let roots = std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS_ENV).unwrap_or_default();
+    let roots = std::env::var_os(hoist_cli_local::TEMPORARY_ROOTS_ENV).unwrap_or_default();
     for root in std::env::split_paths(&roots).filter_map(|root| root.canonicalize().ok()) {
         if has_named_volumes(&root) {
             tracing::warn!(root = %root.display(), "keeping the job's files, because they include volumes");

@@ -6,6 +6,7 @@ mod support;
 
 mod autostart;
 mod bridge_options;
+mod client;
 mod completion;
 mod compose;
 mod containers;

@@ -1,7 +1,7 @@
 //! The packages that `contrib/package` builds: their content, their man pages, and where the archive's installer puts
 //! the files. `tests/vm/install` installs them on a machine with systemd.
 
-use std::{env::consts::ARCH, fs, path::Path, process::Command};
+use std::{env::consts::ARCH, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use hoist_cli::commands::job::slurm;
 use hoist_proto::protocol::Protocol;
@@ -105,7 +105,58 @@ fn packages_contain_binary_units_completions_and_man_pages() {
     check_installer(&unpacked.join("install"), &dir.path().join("root"));
     check_man_pages(&unpacked.join("man"));
     check_installer_without_man_pages(unpacked, &dir.path().join("bare"));
+    check_client(dir.path(), &dir.path().join("bare"));
     check_download(dir.path(), Path::new(packages[0]));
+}
+
+/// Adds the client to a release directory, for this machine and for a Mac. `full` has an installed daemon.
+fn check_client(directory: &Path, full: &Path) {
+    let manifest = || serde_json::from_slice::<Value>(&fs::read(directory.join("release.json")).unwrap()).unwrap();
+    let before = manifest();
+
+    let client = directory.join("client");
+    run(Command::new("strip").arg("-o").arg(&client).arg(crate::support::client_binary())).ok();
+    // Nothing here can link for macOS, so a header stands in for that binary.
+    let for_mac = directory.join("for-mac");
+    fs::write(&for_mac, b"\xcf\xfa\xed\xfe\x0c\0\0\x01").unwrap();
+    fs::set_permissions(&for_mac, PermissionsExt::from_mode(0o755)).unwrap();
+    for program in [&client, &for_mac] {
+        let mut package = Command::new("contrib/package");
+        package.arg(program).arg(directory).env("PACKAGE_NATIVE", &client);
+        run(package.env("PACKAGE_LEVEL", "1").env("PACKAGE_EDITION", "client")).ok();
+    }
+
+    let after = manifest();
+    let (clients, others): (Vec<Value>, Vec<Value>) =
+        after["files"].as_array().unwrap().iter().cloned().partition(|file| file["package"] == "hoist-client");
+    assert_eq!((clients.len(), &json!(others), &after["protocol"]), (2, &before["files"], &before["protocol"]));
+
+    let mut host = TestHost::without_daemon();
+    host.serve(&["busybox", "httpd", "-f", "-p", "127.0.0.1:8000", "-h", directory.to_str().unwrap()], 8000);
+    let get = |root: &Path, words: &[&str]| {
+        let mut command = host.command(concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/get"));
+        command.arg("http://127.0.0.1:8000").args(words).env("DESTDIR", root).env("no_proxy", "*");
+        let path = format!("{}:/usr/bin:/bin", directory.join("bin").display());
+        run(command.env("PATH", path))
+    };
+    let root = host.path().join("laptop");
+    let installed = root.join("usr/local/bin/hoist");
+
+    get(&root, &["--client"]).ok();
+    assert!(run(Command::new(&installed).args(["oci", "list"])).fails(1).contains("only its client"));
+    assert!(root.join("usr/local/share/man/man1/hoist-up.1.gz").exists());
+    get(&root, &["--remove", "--client"]).ok();
+    assert_eq!(run(Command::new("find").arg(&root).args(["-type", "f"])).ok(), "");
+
+    assert!(get(full, &["--client"]).fails(1).contains("is the full Hoist"));
+    run(Command::new(full.join("usr/local/bin/hoist")).args(["oci", "--help"])).ok();
+
+    let uname = directory.join("bin/uname");
+    fs::create_dir(directory.join("bin")).unwrap();
+    fs::write(&uname, "#!/bin/sh\ncase $1 in -s) echo Darwin ;; -m) echo arm64 ;; esac\n").unwrap();
+    fs::set_permissions(&uname, PermissionsExt::from_mode(0o755)).unwrap();
+    get(&root, &[]).ok();
+    assert_eq!(fs::read(installed).unwrap(), fs::read(for_mac).unwrap());
 }
 
 /// Writes what an earlier run has left: an archive that still exists, and the entry of one that does not.

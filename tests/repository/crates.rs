@@ -21,6 +21,8 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-journal", &["hoist-proto"]),
     ("hoist-code", &[]),
     ("hoist-oci", &["hoist-proto"]),
+    ("hoist-registry", &["hoist-proto", "hoist-oci"]),
+    ("hoist-build-base", &["hoist-proto", "hoist-oci"]),
     ("hoist-compose", &["hoist-proto"]),
     ("hoist-convert", &["hoist-proto", "hoist-compose"]),
     ("hoist-link", &["hoist-proto"]),
@@ -31,12 +33,12 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-scheduler", &["hoist-proto", "hoist-store", "hoist-choice"]),
     ("hoist-queue", &["hoist-proto", "hoist-choice"]),
     ("hoist-runtime", &["hoist-proto"]),
-    ("hoist-image", &["hoist-proto", "hoist-oci"]),
+    ("hoist-image", &["hoist-proto", "hoist-oci", "hoist-registry"]),
     ("hoist-network", &["hoist-proto"]),
     ("hoist-proxy", &["hoist-proto", "hoist-link", "hoist-network", "hoist-runtime"]),
     ("hoist-backup", &["hoist-proto", "hoist-engine", "hoist-volume"]),
     ("hoist-volume", &["hoist-proto"]),
-    ("hoist-build", &["hoist-proto", "hoist-oci"]),
+    ("hoist-build", &["hoist-proto", "hoist-oci", "hoist-build-base"]),
     ("hoist-device", &["hoist-proto", "hoist-choice"]),
     (
         "hoist-engine",
@@ -66,7 +68,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("hoist-apptainer", &["hoist-image", "hoist-device"]),
-    ("hoist-docker", &["hoist-proto", "hoist-image", "hoist-build"]),
+    ("hoist-docker", &["hoist-proto", "hoist-oci", "hoist-registry", "hoist-build-base"]),
     (
         "hoist-cluster",
         &[
@@ -128,9 +130,12 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-automation", &["hoist-api", "hoist-link", "hoist-proto", "hoist-manager", "hoist-store", "hoist-image"]),
     ("hoist-args", &["hoist-proto"]),
     // The command line knows the API's types, but not the server.
-    ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-runtime"]),
+    ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-oci"]),
     ("hoist-ssh", &["hoist-cli-base", "hoist-docker", "hoist-proto"]),
-    ("hoist-cli-engine", &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-image"]),
+    (
+        "hoist-cli-engine",
+        &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-oci", "hoist-registry"],
+    ),
     (
         "hoist-cli-compose",
         &[
@@ -141,22 +146,12 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-proto",
             "hoist-compose",
             "hoist-convert",
-            "hoist-image",
-            "hoist-build",
+            "hoist-oci",
+            "hoist-registry",
+            "hoist-build-base",
         ],
     ),
-    (
-        "hoist-cli-cluster",
-        &[
-            "hoist-args",
-            "hoist-cli-base",
-            "hoist-docker",
-            "hoist-proto",
-            "hoist-link",
-            "hoist-runtime",
-            "hoist-network",
-        ],
-    ),
+    ("hoist-cli-cluster", &["hoist-args", "hoist-cli-base", "hoist-docker", "hoist-proto", "hoist-link"]),
     (
         "hoist-cli-fleet",
         &["hoist-args", "hoist-cli-base", "hoist-cli-cluster", "hoist-cli-engine", "hoist-docker", "hoist-proto"],
@@ -165,7 +160,6 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         "hoist-cli",
         &[
             "hoist-cli-fleet",
-            "hoist-apptainer",
             "hoist-code",
             "hoist-args",
             "hoist-cli-base",
@@ -176,8 +170,21 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-proto",
             "hoist-compose",
             "hoist-convert",
-            "hoist-runtime",
+            "hoist-oci",
             "hoist-ssh",
+        ],
+    ),
+    (
+        "hoist-cli-local",
+        &[
+            "hoist-args",
+            "hoist-cli-base",
+            "hoist-cli-cluster",
+            "hoist-docker",
+            "hoist-proto",
+            "hoist-apptainer",
+            "hoist-runtime",
+            "hoist-network",
         ],
     ),
     (
@@ -246,6 +253,30 @@ fn crates_depend_only_on_lower_layers() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The directories of the crates that the client may contain. Those of the daemon's parts are not among them.
+const CLIENT_DIRECTORIES: &[&str] = &["cli", "compose", "proto", "toolbox", "api/types"];
+
+#[test]
+fn client_contains_no_crate_of_the_daemon() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let tree = Command::new(env!("CARGO"))
+        .args(["tree", "--offline", "--package=hoist", "--no-default-features", "--edges=normal", "--prefix=none"])
+        .current_dir(root)
+        .output()
+        .expect("cargo runs");
+    assert!(tree.status.success(), "cargo tree: {}", String::from_utf8_lossy(&tree.stderr));
+
+    let tree = String::from_utf8(tree.stdout).unwrap();
+    let inside = format!("({}/", root.display());
+    let directories: Vec<&str> =
+        tree.lines().filter_map(|line| line.split_once(&inside)?.1.split(')').next()).collect();
+    assert!(directories.contains(&"cli/compose"), "{tree}");
+
+    let is_allowed = |directory: &&str| CLIENT_DIRECTORIES.iter().any(|own| Path::new(directory).starts_with(own));
+    let others: Vec<&str> = directories.into_iter().filter(|directory| !is_allowed(directory)).collect();
+    assert!(others.is_empty(), "the client depends on {others:?}");
 }
 
 #[test]
@@ -377,8 +408,9 @@ const NON_API_JSON_READERS: &[&str] = &[
     "cli/compose/src/build/",
     "cli/compose/src/compose/providers.rs",
     "cli/compose/src/compose/remote.rs",
-    "cli/cluster/src/gpu/probe/",
-    "cli/cluster/src/lab/state.rs",
+    "cli/cluster/src/gpu/probe.rs",
+    "cli/local/src/gpu_probe/",
+    "cli/local/src/lab/state.rs",
     "cli/engine/src/manifest/store.rs",
     "cli/fleet/src/machine/survey.rs",
     "cli/fleet/src/release/manifest.rs",

@@ -29,6 +29,14 @@ pub use wait::{observed, wait_until};
 /// The binary under test.
 pub const HOIST: &str = env!("CARGO_BIN_EXE_hoist");
 
+/// Returns the client without the daemon: the binary that `HOIST_TEST_CLIENT` names, or the example `client`.
+pub fn client_binary() -> std::path::PathBuf {
+    let example = || std::path::Path::new(HOIST).with_file_name("examples/client");
+    let client = std::env::var_os("HOIST_TEST_CLIENT").map_or_else(example, Into::into);
+    assert!(client.exists(), "{} is missing: run cargo test --workspace --no-run", client.display());
+    client
+}
+
 /// The result of a command.
 #[derive(Debug)]
 pub struct CommandOutput {

@@ -1,15 +1,10 @@
-use rustix::rand::{GetRandomFlags, getrandom};
-
 /// Returns random bytes that are suitable for keys.
+///
+/// # Panics
+/// If the system has no source of randomness: no key may be made without one.
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    let mut filled = 0;
-    while filled < N {
-        // The call fails only if a signal interrupts it before the kernel has gathered enough randomness after boot.
-        if let Ok(count) = getrandom(&mut bytes[filled..], GetRandomFlags::empty()) {
-            filled += count;
-        }
-    }
+    getrandom::fill(&mut bytes).expect("the system has a source of randomness");
     bytes
 }
 

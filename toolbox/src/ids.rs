@@ -54,9 +54,7 @@ impl AvailableIds {
     }
 }
 
-/// The value of `--group-add` with which the process of a rootless container keeps the groups that its user has outside.
-pub const KEEP_GROUPS: &str = "keep-groups";
-/// Stands for [`KEEP_GROUPS`] as a process's only additional group. As in chown(2), -1 means no change.
+/// Stands for `--group-add keep-groups` as a process's only additional group. As in chown(2), -1 means no change.
 pub const UNCHANGED_GROUPS: [u32; 1] = [u32::MAX];
 
 /// Parses a line of a map (user_namespaces(7)): the first id inside, the first id outside, and the number of ids.

@@ -1,6 +1,7 @@
 //! hoist-toolbox: small utilities that every crate can use and that have nothing to do with containers.
 //!
-//! They have no state, use no network, and do not depend on other crates of Hoist.
+//! They have no state, use no network, and do not depend on other crates of Hoist. The client also uses the crate on
+//! other systems than Linux, where the modules about Linux's kernel are left out.
 //!
 //! - Files: [`text_file`] reads files that users write, [`AtomicWrite`] writes files that must never be incomplete,
 //!   [`DiskReservation`] reserves space for a full disk, [`mount_table`] lists mounts.
@@ -15,6 +16,7 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(target_os = "linux")]
 pub mod batch_job;
 mod blocking;
 mod boolean;
@@ -23,16 +25,24 @@ mod causes;
 mod clean_up;
 mod comma_list;
 pub mod damage;
+#[cfg(target_os = "linux")]
 mod disk_reservation;
+#[cfg(target_os = "linux")]
 pub mod ids;
 pub mod instance;
 pub mod json;
+#[cfg(target_os = "linux")]
 pub mod kernel;
+#[cfg(target_os = "linux")]
 pub mod mount_table;
 pub mod nesting;
 mod path_match;
 mod percent;
 mod replace;
+#[cfg(target_os = "linux")]
+pub mod shared_fs;
+#[cfg(not(target_os = "linux"))]
+#[path = "shared_fs_elsewhere.rs"]
 pub mod shared_fs;
 pub mod suggest;
 mod supervisor;
@@ -40,6 +50,7 @@ mod system_dirs;
 pub mod text_file;
 pub mod tls;
 pub mod unit;
+#[cfg(target_os = "linux")]
 pub mod user_roots;
 
 pub use blocking::blocking;
@@ -48,6 +59,7 @@ pub use bytes::{hex, random};
 pub use causes::{chain, with_causes};
 pub use clean_up::CleanUp;
 pub use comma_list::{split_quoted_list, split_quoted_paths};
+#[cfg(target_os = "linux")]
 pub use disk_reservation::DiskReservation;
 /// Makes an async function return its future on the heap. On a trait or its implementation it does so for every async
 /// function, which allows `dyn` for the trait.

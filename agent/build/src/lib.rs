@@ -1,7 +1,7 @@
 //! Builds images from a Dockerfile and the files that it copies.
 //!
-//! [`dockerfile`] implements the language. It is pure: it turns text into instructions, stages and warnings, and every
-//! word keeps its position in the file. [`Builder`] lowers the stages that a target needs to a graph of steps, reuses
+//! [`dockerfile`], from `hoist-build-base`, implements the language: it turns text into instructions, stages and
+//! warnings, and every word keeps its position in the file. [`Builder`] lowers the stages that a target needs to a graph of steps, reuses
 //! the results that are already known, runs the other steps, and creates an image. This crate does not deal with
 //! containers or registries itself: a [`BuildBackend`], which the engine supplies, runs steps, mounts layers and fetches base
 //! images.
@@ -17,32 +17,22 @@ mod bases;
 mod builder;
 mod cache;
 pub mod context;
-pub mod dockerfile;
-mod error;
-mod event;
 mod export;
-mod git;
 mod graph;
-mod logins;
 mod portable;
-mod request;
-mod result;
 mod solve;
 mod tree;
 mod worker;
 
 pub use builder::{Builder, BuilderOptions};
-pub use error::BuildError;
-pub use event::{BuildEvent, BuildEventSender, StepId, StepInfo, StepOutputStream};
-pub use git::{GitAccess, GitCheckout, GitSource};
+pub use hoist_build_base::{
+    Attestations, BuildError, BuildEvent, BuildEventSender, BuildOutput, BuildRequest, BuildResult, BuildSecret,
+    CacheEntry, CacheLocation, Entitlement, GitAccess, GitCheckout, GitSource, ImageOutput, Keychain, LocalContext,
+    NamedContext, NetworkChoice, ProvenanceOptions, PruneOptions, PruneReport, PushMode, RegistryLogins, StepId,
+    StepInfo, StepOutputStream, dockerfile,
+};
 pub use hoist_oci::{Attestation, Compression, Digest, LayerCompressionOptions, Platform};
 pub use hoist_proto::spec::RegistryCredentials;
-pub use logins::{Keychain, RegistryLogins};
-pub use request::{
-    Attestations, BuildOutput, BuildRequest, BuildSecret, CacheLocation, Entitlement, ImageOutput, LocalContext,
-    NamedContext, NetworkChoice, ProvenanceOptions, PushMode,
-};
-pub use result::{BuildResult, CacheEntry, PruneOptions, PruneReport};
 pub use worker::{
     BaseImage, BuildBackend, CacheDocument, DraftLayer, ExternalCache, ImageRequest, IndexedImage, LayerBlob,
     LayerDigest, MountSource, NamedDevices, NewImage, NewIndex, OutputSink, ProgressCallback, RunMount, RunRequest,

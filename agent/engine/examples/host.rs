@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use hoist_build::{BuildEvent, BuildRequest, NetworkChoice};
 use hoist_engine::{Engine, EngineOptions};
-use hoist_image::{ImageStore, ImageStoreOptions};
+use hoist_image::{ImageStore, RegistryOptions};
 use hoist_network::Networks;
 use hoist_proto::spec::ContainerSpec;
 use hoist_volume::VolumeStore;
@@ -17,7 +17,7 @@ fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let (data, run) = (root.join("data"), root.join("run"));
-        let images = ImageStore::open(&data, ImageStoreOptions::default()).await.expect("images");
+        let images = ImageStore::open(&data, RegistryOptions::default()).await.expect("images");
         let networks = Networks::open(hoist_network::NetworksConfig::new(&data, &run)).await.expect("networks");
         let volumes = VolumeStore::open(&data).expect("volumes");
         let mut options = EngineOptions::new(&data, &run, images, networks, volumes);

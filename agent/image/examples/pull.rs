@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hoist_image::{ImageStore, ImageStoreOptions, PullEvent, PullOptions, Reference};
+use hoist_image::{ImageStore, PullEvent, PullOptions, Reference, RegistryOptions};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (Some(root), Some(name)) = (arguments.next(), arguments.next()) else {
         return Err("usage: pull <data root> <reference>".into());
     };
-    let images = ImageStore::open(Path::new(&root), ImageStoreOptions::default()).await?;
+    let images = ImageStore::open(Path::new(&root), RegistryOptions::default()).await?;
     let start = Instant::now();
     let progress = move |event: PullEvent| {
         if let PullEvent::Layer { id, phase, current, total } = event {

@@ -1,6 +1,6 @@
 //! Blocking work.
 
-use crate::error::Error;
+use hoist_registry::Error;
 
 /// Like the toolbox's function, for work that fails with this crate's errors.
 pub(crate) async fn blocking<T: Send + 'static>(

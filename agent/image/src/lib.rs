@@ -1,8 +1,8 @@
 //! Images: from a reference typed by a user to directories that an overlay mount can use.
 //!
-//! The crate contains references in Docker's grammar, a client for OCI distribution registries, a content store of
-//! verified blobs, the records of images and their names, layers unpacked for overlayfs, container snapshots on top of
-//! them, and the archives for `load`, `save`, `import` and `export`.
+//! The crate contains the records of images and their names, layers unpacked for overlayfs, container snapshots on top
+//! of them, and the archives for `load`, `save`, `import` and `export`. References, the client for registries and the
+//! store of verified blobs are in `hoist-registry`.
 //!
 //! It starts no containers and leaves no mounts behind, and it knows containers only by their ID. The public API is
 //! [`ImageStore`]; [`unpack`] and [`archive`] are also useful alone, for copying into and out of containers.
@@ -11,15 +11,10 @@
 
 pub mod archive;
 mod blocking;
-mod error;
 mod images;
-mod options;
 mod overlay;
 mod pipeline;
-mod progress;
 mod quota;
-mod reference;
-mod registry;
 mod store;
 pub mod tarball;
 pub mod unpack;
@@ -48,11 +43,11 @@ pub mod fuzz {
 
     /// Parses a registry's response: as a `WWW-Authenticate` header, a token, and an error document.
     pub fn answer(bytes: &[u8]) {
-        crate::registry::parse_challenges(&String::from_utf8_lossy(bytes));
-        if let Ok(answer) = crate::registry::read_token(bytes) {
+        hoist_registry::parse_challenges(&String::from_utf8_lossy(bytes));
+        if let Ok(answer) = hoist_registry::read_token(bytes) {
             assert!(!answer.token.is_empty() && (10..24 * 3600).contains(&answer.life.as_secs()));
         }
-        if let Some(text) = crate::registry::error_text(bytes) {
+        if let Some(text) = hoist_registry::error_text(bytes) {
             assert!(!text.is_empty() && !text.contains(char::is_control));
         }
     }
@@ -67,26 +62,23 @@ pub mod fuzz {
     }
 }
 
-pub use error::Error;
 pub use hoist_oci::{
     Algorithm, AnyManifest, Attestation, Compression, ContainerConfig, Descriptor, Digest, DigestError, DigestHasher,
     HealthConfig, History, ImageConfig, ImageId, Index, LayerCompressionOptions, Manifest, Platform, PlatformError,
     RootFs, media_type,
 };
 pub use hoist_proto::spec::{PullPolicy, RegistryCredentials};
+pub use hoist_registry::{
+    ArrivingBlob, BlobDirectory, BlobQuery, BlobSource, Error, ImagePeer, LayerPhase, PullEvent, Reference,
+    ReferenceError, RegistryOptions, RegistryProxies, RegistrySearchResult, RemoteManifest, RemoteRegistryClient,
+    RetryPolicy, TransferProgress, stored_credentials,
+};
 pub use images::{
-    BuildLayer, BuiltImageOptions, BuiltLayer, CacheLocation, CacheManifest, CachedImage, ChangeKind, CommitOptions,
-    ContainerUse, FileChange, HistoryEntry, Image, ImageLease, ImageListFilter, ImageRemoveOptions, ImageStore,
-    ImageSummary, ImportOptions, IndexFormat, IndexImage, KeptAs, LayerArchive, LoadedImage, PeerBlob, PeerManifest,
-    PlatformVariant, PruneOptions, PruneReport, PullNames, PullOptions, PushOptions, PushedManifest, RemovedItem,
-    SaveFormat, Snapshot,
+    BuildLayer, BuiltImageOptions, BuiltLayer, BuiltinImage, BuiltinImageSource, CacheLocation, CacheManifest,
+    CachedImage, ChangeKind, CommitOptions, ContainerUse, FileChange, HistoryEntry, Image, ImageLease, ImageListFilter,
+    ImageRemoveOptions, ImageStore, ImageSummary, ImportOptions, IndexFormat, IndexImage, KeptAs, LayerArchive,
+    LoadedImage, PeerBlob, PeerManifest, PlatformVariant, PruneOptions, PruneReport, PullNames, PullOptions,
+    PushOptions, PushedManifest, RemovedItem, SaveFormat, Snapshot,
 };
-pub use options::{BuiltinImage, BuiltinImageSource, ImagePeer, ImageStoreOptions, RegistryProxies, RetryPolicy};
 pub use pipeline::decompress;
-pub use progress::{LayerPhase, PullEvent, TransferProgress};
-pub use reference::{Reference, ReferenceError};
-pub use registry::{
-    ArrivingBlob, BlobDirectory, BlobQuery, BlobSource, RegistrySearchResult, RemoteManifest, RemoteRegistryClient,
-    stored_credentials,
-};
 pub use store::spread_subdirectories;

@@ -6,12 +6,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use hoist_registry::Error;
 use hoist_toolbox::ids::{AvailableIds, opaque_attribute};
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, OpenTreeFlags};
 use rustix::thread::UnshareFlags;
-
-use crate::error::Error;
 
 /// The directories to merge.
 pub(crate) struct OverlayDirs<'a> {

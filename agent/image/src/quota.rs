@@ -10,9 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use fs_err as fs;
+use hoist_registry::Error;
 use rustix::fs::{CWD, FileType, Mode};
-
-use crate::error::Error;
 
 /// The first project number for containers. An administrator's projects usually count from one and are not affected.
 const FIRST_PROJECT_ID: u32 = 0x4000_0000;

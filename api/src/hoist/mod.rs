@@ -39,6 +39,7 @@ pub mod exec;
 pub mod image_copies;
 pub mod input_meter;
 pub mod job_attendance;
+pub mod job_caller;
 pub mod job_code;
 pub mod job_control;
 pub mod job_images;

@@ -43,7 +43,7 @@ mod tests {
             kind: "image".into(),
             size: image::ManifestSize { content: 1, total: 3 },
             image_data: Some(image::ManifestImage {
-                platform: hoist_image::Platform::new("linux", "arm64"),
+                platform: hoist_oci::Platform::new("linux", "arm64"),
                 containers: vec!["c".into()],
                 size: image::UnpackedSize { unpacked: 2 },
             }),

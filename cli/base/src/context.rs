@@ -2,11 +2,12 @@
 
 use std::process::ExitCode;
 
-use super::{client::Client, failure::Failure, printer::Printer};
+use super::{client::Client, edition::Edition, failure::Failure, printer::Printer};
 
 /// The context in which a command runs.
 #[derive(Debug, Clone)]
 pub struct Context {
+    pub edition: Edition,
     pub printer: Printer,
     pub client: Client,
     /// The name of the current context, as in `hoist context ls`.

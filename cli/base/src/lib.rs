@@ -17,6 +17,7 @@ mod context;
 pub mod contexts;
 pub mod credentials;
 pub mod each;
+pub mod edition;
 pub mod escape;
 pub mod failure;
 pub mod follow;

@@ -1,4 +1,4 @@
-//! hoist-cli-cluster: the commands for clusters, their nodes, services, secrets and devices, and for the lab.
+//! hoist-cli-cluster: the commands for clusters, their nodes, services, secrets and devices.
 //!
 //! Each command has its own file, in the directory for its kind of object.
 
@@ -7,7 +7,6 @@
 pub mod device;
 pub mod file;
 pub mod gpu;
-pub mod lab;
 pub mod node;
 pub mod notify;
 pub mod route;

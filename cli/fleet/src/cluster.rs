@@ -38,7 +38,7 @@ impl Cluster {
         if let DaemonHost::Ssh(address) = cx.client.host()
             && address.socket().is_none()
         {
-            cx.client = Client::new(DaemonHost::Ssh(with_machine_socket(address)), None);
+            cx.client = Client::new(DaemonHost::Ssh(with_machine_socket(address)));
         }
 
         let info = cx.client.info().await?;

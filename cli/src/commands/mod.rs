@@ -2,7 +2,6 @@
 
 pub mod completion;
 pub mod context;
-pub mod daemon;
 pub mod dashboard;
 pub mod job;
 pub mod plugin;
@@ -10,10 +9,9 @@ pub mod session;
 pub mod stack;
 pub mod system;
 pub mod timeline;
-pub mod unshare;
 
 use hoist_cli_base::each;
-pub use hoist_cli_cluster::{device, file, gpu, lab, node, notify, route, service, swarm};
+pub use hoist_cli_cluster::{device, file, gpu, node, notify, route, service, swarm};
 pub use hoist_cli_compose::{build, compose};
 use hoist_cli_engine::prompt;
 pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
@@ -88,7 +86,10 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Down(args) => compose::down(cx, args).await,
         C::Watch(args) => compose::watch(cx, args).await,
         C::Compose(args) => compose::run(cx, args).await,
-        C::Migrate(args) => hoist_cli_compose::migrate::run(cx, args).await,
+        C::Migrate(args) => {
+            cx.edition.machine("hoist migrate")?;
+            hoist_cli_compose::migrate::run(cx, args).await
+        }
         C::Container { command } => on_container(cx, command).await,
         C::Plugin { command } => plugin::run(cx, command).await,
         C::Checkpoint { command } => checkpoint::run(cx, command).await,
@@ -240,7 +241,7 @@ async fn on_buildx(cx: &Context, command: BuildxCommand) -> CommandResult {
         C::History(_) => build::builders::reject_history(),
         C::Imagetools { command } => build::imagetools(cx, command).await,
         C::Inspect(args) => build::builders::inspect(cx, args).await,
-        C::Ls(args) => build::builders::ls(cx, args),
+        C::Ls(args) => build::builders::ls(cx, args).await,
         C::Prune(args) => build::prune(cx, args).await,
         C::Rm(args) => build::builders::rm(cx, args),
         C::Stop(args) => build::builders::stop(cx, args),

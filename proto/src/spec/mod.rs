@@ -99,7 +99,7 @@ pub use route_log::*;
 pub use route_rules::*;
 pub use route_table::*;
 pub use rule_time::*;
-pub use run_as::RunAs;
+pub use run_as::{KEEP_GROUPS, RunAs};
 pub use secret_text::SecretText;
 pub use service::*;
 pub use session::*;

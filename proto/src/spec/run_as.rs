@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The value of `--group-add` with which the process of a rootless container keeps the groups that its user has outside.
+pub const KEEP_GROUPS: &str = "keep-groups";
+
 /// The user and groups of all processes of a container, whatever its image or a later command requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -8,8 +8,9 @@ use crate::support::{CommandOutput, run, wait_until};
 /// Makes a machine a login node, on which the daemon's sockets are at their usual place. All its processes end with it.
 const SSHD: &str = r#"mount -t tmpfs run /run; mkdir -m 755 /run/sshd /run/hoist; install -d -o ann -m 700 /run/ann
     mount --bind "$HOIST_RUN_ROOT/lab/lab/$0" /run/hoist; ssh-keygen -q -t ed25519 -N '' -f /run/key
+    mount -t tmpfs -o mode=700 home /root
     exec /usr/sbin/sshd -D -f /dev/null -h /run/key -o UsePAM=yes -o SetEnv=XDG_RUNTIME_DIR=/run/ann \
-        -o KexAlgorithms=curve25519-sha256"#;
+        -o KexAlgorithms=curve25519-sha256 -o 'AuthorizedKeysFile=.ssh/authorized_keys /etc/ssh/keys.%u'"#;
 /// `ann` logs in to the manager, and `bob` to the worker.
 const CLIENT_SETUP: &str = r#"mkdir ~/.ssh; ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
     cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
@@ -20,13 +21,13 @@ const CLIENT_SETUP: &str = r#"mkdir ~/.ssh; ssh-keygen -q -t ed25519 -N '' -f ~/
 const ON_WORKER: &str = "--constraint node.hostname==w1";
 
 /// A lab with sshd on both machines, and a laptop whose `/mnt` none of them sees.
-struct Laptop {
+pub(super) struct Laptop {
     _servers: [Background; 2],
-    lab: GpuLab,
+    pub(super) lab: GpuLab,
 }
 
 impl Laptop {
-    fn new(rules: &str) -> Self {
+    pub(super) fn new(rules: &str) -> Self {
         let lab = GpuLab::new(rules);
         let disk = lab.site.path().join("laptop");
         fs::create_dir(&disk).unwrap();
@@ -44,7 +45,7 @@ impl Laptop {
     }
 
     /// Runs a line in `/mnt`. `job` stands for `hoist -c lab job`.
-    fn user(&self, name: &str, line: &str) -> CommandOutput {
+    pub(super) fn user(&self, name: &str, line: &str) -> CommandOutput {
         let mut command = self.lab.site.command("unshare");
         command.args(["--mount", "sh", "-ec", r#"mount --bind ../laptop /mnt; cd /mnt; exec "$@""#, "sh"]);
         command.args(["setpriv", "--reuid", name, "--regid", name, "--init-groups"]);

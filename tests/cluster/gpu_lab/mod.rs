@@ -1,6 +1,7 @@
 //! A lab of two machines with stand-in GPUs and shared homes, used by people without root.
 
 mod check;
+mod client;
 mod distributed;
 mod health;
 mod jupyter;

@@ -5,15 +5,12 @@
 //! files it lacks, receives them ([`IncomingContext::receive`]), and lends the tree to a build ([`ContextLease`]). Several builds can
 //! use a tree at once only if all of them need the same contents; it never changes while a build uses it.
 
-mod error;
-mod manifest;
 mod store;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod walk;
 
-pub use error::ContextError;
-pub use manifest::{ContextEntry, ContextManifest, EntryKind};
+pub use hoist_build_base::context::{
+    ContextDiff, ContextEntry, ContextError, ContextManifest, EntryKind, walk, write_files,
+};
 pub use store::{ContextLease, ContextStore, IncomingContext};
-pub use walk::{walk, write_files};

@@ -12,11 +12,7 @@ use hoist_toolbox::json;
 use hoist_toolbox::{AtomicWrite, CleanUp};
 use sha2::{Digest, Sha256};
 
-use super::{
-    ContextError, ContextManifest,
-    manifest::{ContextDiff, EntryKind},
-    tree,
-};
+use super::{ContextDiff, ContextError, ContextManifest, EntryKind, tree};
 
 /// Maximum number of unused trees that are kept per client directory. There can be several because concurrent builds
 /// may see different files.

@@ -13,7 +13,7 @@ use std::{
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
-use super::{ContextEntry, ContextError, ContextManifest, EntryKind, manifest::ContextDiff};
+use super::{ContextDiff, ContextEntry, ContextError, ContextManifest, EntryKind};
 
 /// Removes and creates everything except the contents of files.
 pub(super) fn prepare(root: &Path, manifest: &ContextManifest, change: &ContextDiff) -> Result<(), ContextError> {

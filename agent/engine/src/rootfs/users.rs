@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_proto::spec::{ContainerSpec, MountKind, RunAs};
+use hoist_proto::spec::{ContainerSpec, KEEP_GROUPS, MountKind, RunAs};
 use hoist_toolbox::ids::{self, AvailableIds};
 
 use super::LayerUnion;
@@ -23,7 +23,7 @@ pub(crate) fn resolve_user(root: &LayerUnion, text: &str, extra: &[String]) -> R
     let read = |path| -> Result<String> {
         Ok(root.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default())
     };
-    let keeps_groups = extra.iter().any(|group| group == ids::KEEP_GROUPS);
+    let keeps_groups = extra.iter().any(|group| group == KEEP_GROUPS);
     if keeps_groups && (extra.len() > 1 || !AvailableIds::are_mapped()) {
         return Err(EngineError::InvalidParameter(
             "group-add keep-groups is for rootless daemons, and cannot be combined with other groups".into(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use hoist_engine::{
     AttachOptions, AttachedStreams, Engine, EngineOptions, ExecSpec, LogOptions, StreamKind, WaitCondition,
 };
-use hoist_image::{BuiltinImage, ContainerConfig, ImageStore, ImageStoreOptions};
+use hoist_image::{BuiltinImage, ContainerConfig, ImageStore, RegistryOptions};
 use hoist_network::Networks;
 use hoist_proto::spec::ContainerSpec;
 use hoist_volume::VolumeStore;
@@ -44,7 +44,7 @@ impl EngineTestHost {
 
     /// Opens an engine with other options.
     pub async fn engine_with(&self, change: impl FnOnce(&mut EngineOptions)) -> Engine {
-        let images = ImageStore::open(&self.data(), ImageStoreOptions::default()).await.unwrap();
+        let images = ImageStore::open(&self.data(), RegistryOptions::default()).await.unwrap();
         images.ensure_builtin(&busybox()).await.unwrap();
         let networks = Networks::open(hoist_network::NetworksConfig::new(self.data(), self.run())).await.unwrap();
         let volumes = VolumeStore::open(&self.data()).unwrap();

@@ -11,9 +11,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use fs_err as fs;
+use hoist_registry::Error;
 use rustix::fs::{FileType, Stat};
 
-use crate::error::Error;
 use crate::tarball::TarWriter;
 
 /// Options for writing an archive.

@@ -7,17 +7,16 @@ use std::path::{Path, PathBuf};
 use fs_err as fs;
 use hoist_oci::{AnyManifest, Compression, Descriptor, Digest, Index, Manifest, Platform, media_type};
 use hoist_proto::spec::RegistryCredentials;
+use hoist_registry::{
+    DigestPin, DownloadProgress, Error, GrowingFile, MAX_DOCUMENT_BYTES, Reference, Repository, UploadOutcome, download,
+};
 use hoist_toolbox::json;
 
 use super::built::{BuildLayer, write_layer};
 use super::export::WRITE_BUFFER_BYTES;
 use super::form::compress;
 use super::{ImageStore, blocking};
-use crate::error::Error;
 use crate::pipeline::unpack_layer;
-use crate::reference::Reference;
-use crate::registry::{DownloadProgress, GrowingFile, Repository, UploadOutcome, download};
-use crate::store::{DigestPin, MAX_DOCUMENT_BYTES};
 
 /// The location of a cache.
 #[derive(Debug, Clone)]
@@ -25,7 +24,7 @@ pub enum CacheLocation {
     /// A name at a registry; the default tag applies if it has neither tag nor digest.
     Registry {
         reference: Reference,
-        /// Credentials; those of [`crate::ImageStoreOptions::auth_file`] when `None`.
+        /// Credentials; those of [`crate::RegistryOptions::auth_file`] when `None`.
         auth: Option<RegistryCredentials>,
     },
     /// An OCI image layout.
@@ -112,7 +111,7 @@ impl ImageStore {
             let file = fs::File::open(&path).map_err(|e| Error::io("open blob", &path, e))?;
             let reader = BufReader::with_capacity(WRITE_BUFFER_BYTES, file);
             let (actual, unpacked) =
-                unpack_layer(reader, &new.path()).map_err(|e| Error::unpack(what.short(), &new.path(), e))?;
+                unpack_layer(reader, &new.path()).map_err(|e| e.into_error(what.short(), &new.path()))?;
             if actual != expected {
                 return Err(Error::Corrupt { what: format!("unpacked layer {}", what.short()), expected, actual });
             }
@@ -214,7 +213,7 @@ impl ImageStore {
             }
             (CacheLocation::Registry { reference, .. }, Some(repository)) => {
                 let reference = reference.clone().with_default_tag();
-                let tag = reference.tag().unwrap_or(crate::reference::DEFAULT_TAG);
+                let tag = reference.tag().unwrap_or(hoist_registry::DEFAULT_TAG);
                 repository.upload_manifest(tag, media_type::OCI_MANIFEST, &bytes).await?;
             }
             _ => {}
@@ -284,7 +283,7 @@ fn read_layout(layout: &Path, platform: &Platform) -> Result<Option<CacheManifes
     };
     let blob = |digest: &Digest| -> Result<Vec<u8>, Error> {
         let bytes = small(in_layout(layout, digest))?;
-        crate::registry::verify(&bytes, Some(digest.clone()), &layout.display().to_string())?;
+        hoist_registry::verify(&bytes, Some(digest.clone()), &layout.display().to_string())?;
         Ok(bytes)
     };
     let index = layout.join("index.json");
@@ -316,7 +315,7 @@ fn finish_layout(layout: &Path, digest: &Digest, manifest: &[u8]) -> Result<(), 
     write(in_layout(layout, digest), manifest)?;
     write(layout.join("oci-layout"), br#"{"imageLayoutVersion":"1.0.0"}"#)?;
     let mut entry = Descriptor::new(media_type::OCI_MANIFEST, digest.clone(), manifest.len() as u64);
-    entry.annotations.insert("org.opencontainers.image.ref.name".into(), crate::reference::DEFAULT_TAG.into());
+    entry.annotations.insert("org.opencontainers.image.ref.name".into(), hoist_registry::DEFAULT_TAG.into());
     let index = Index {
         schema_version: 2,
         media_type: Some(media_type::OCI_INDEX.into()),

@@ -9,16 +9,15 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Algorithm, Descriptor, Digest, DigestHasher, ImageConfig, ImageId, Manifest, media_type};
+use hoist_registry::{DigestPin, Error, Reference};
 use hoist_toolbox::json;
 
 use super::export::archive_error;
 use super::layers::RequiredLayer;
 use super::{Image, ImageStore, blocking};
 use crate::archive::{ArchiveOptions, archive, tree_size};
-use crate::error::Error;
 use crate::overlay::{OverlayDirs, mount_detached};
-use crate::reference::Reference;
-use crate::store::{DigestPin, LayerRecord, NewLayer, chain_ids, merge};
+use crate::store::{LayerRecord, NewLayer, chain_ids, merge};
 use crate::unpack::{UnpackOptions, remove_tree, unpack};
 
 /// The directory of a new layer. It is removed when this value is dropped, unless the layer is kept.
@@ -340,7 +339,7 @@ impl ImageStore {
                 // The writer must not wait for a reader that has given up.
                 drop(reader);
                 sender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-                unpacked.map_err(|e| Error::unpack(new.name(), &new.path(), e))
+                unpacked.map_err(|e| e.into_error(new.name(), &new.path()))
             })?;
             Ok(new)
         })

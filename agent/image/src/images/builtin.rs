@@ -1,11 +1,37 @@
 //! The image that is compiled into the binary. It is recreated whenever it is needed and never pulled from a registry:
 //! otherwise the owner of that repository name could make users run anything.
 
+use hoist_oci::ContainerConfig;
+use hoist_registry::{Error, Reference};
+
 use super::{Image, ImageStore};
-use crate::error::Error;
-use crate::options::BuiltinImageSource;
-use crate::reference::Reference;
 use crate::store::ImageRecord;
+
+/// The name of the built-in image, and the function that creates it.
+#[derive(Debug, Clone, Copy)]
+pub struct BuiltinImageSource {
+    /// The image's name with its only tag, such as `hoist/hello:latest`.
+    pub reference: &'static str,
+    /// Creates the image; its layer is in memory only during that time.
+    pub make: fn() -> Result<BuiltinImage, Error>,
+}
+
+impl BuiltinImageSource {
+    pub(crate) fn name(&self) -> Option<Reference> {
+        Reference::parse(self.reference).ok()
+    }
+}
+
+/// An image that is compiled into the binary: one layer and a configuration.
+#[derive(Debug, Clone)]
+pub struct BuiltinImage {
+    /// The image's name, such as `hoist/hello:latest`.
+    pub reference: Reference,
+    /// The layer, an uncompressed tar archive.
+    pub layer: Vec<u8>,
+    /// The default settings of the image's containers.
+    pub config: ContainerConfig,
+}
 
 /// Returns whether an image is the built-in one, which a prune must keep.
 pub(super) fn is_builtin(builtin: &BuiltinImageSource, image: &ImageRecord) -> bool {

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
 
+use hoist_registry::Error;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::{ChangeKind, FileChange, ImageStore, Snapshot, blocking};
-use crate::error::Error;
 use crate::overlay::{OverlayDirs, is_opaque, mount_detached};
 use crate::unpack::lossy;
 

@@ -8,9 +8,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use hoist_oci::Digest;
+use hoist_registry::Error;
 
 use super::{ImageStore, blocking};
-use crate::error::Error;
 use crate::store::StoreRecords;
 
 /// Returns the blobs that the records refer to.

@@ -9,20 +9,18 @@ use fs_err as fs;
 use hoist_oci::{
     ContainerConfig, Descriptor, Digest, History, ImageConfig, ImageId, Manifest, Platform, RootFs, media_type,
 };
+use hoist_registry::{BlobWriter, DigestPin, Error, Reference, silent};
 use jiff::Timestamp;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
+use super::builtin::BuiltinImage;
 use super::export::{WRITE_BUFFER_BYTES, archive_error};
 use super::layers::RequiredLayer;
 use super::{CommitOptions, Image, ImageStore, ImportOptions, blocking, instructions};
 use crate::archive::{ArchiveOptions, archive};
-use crate::error::Error;
-use crate::options::BuiltinImage;
 use crate::pipeline::decompress;
-use crate::progress::silent;
-use crate::reference::Reference;
-use crate::store::{BlobWriter, DigestPin, ImageRecord};
+use crate::store::ImageRecord;
 use crate::tarball::{TarEntry, TarEntryKind, TarWriter};
 
 impl ImageStore {

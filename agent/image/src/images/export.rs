@@ -4,12 +4,12 @@ use std::io::{BufWriter, Write as _};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use hoist_registry::Error;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
 
 use super::{ImageStore, blocking};
 use crate::archive::{ArchiveError, ArchiveOptions, archive};
-use crate::error::Error;
 
 /// The size of the pieces in which data is written.
 pub(super) const WRITE_BUFFER_BYTES: usize = 256 * 1024;

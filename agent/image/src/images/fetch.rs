@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use hoist_registry::{Error, RegistryEndpoint, server_error, with_retries, with_timeout};
 use http::{StatusCode, header};
 use reqwest::{Response, Url};
 use tokio::io::AsyncWriteExt as _;
 
 use super::ImageStore;
-use crate::error::Error;
-use crate::registry::{RegistryEndpoint, server_error, with_retries, with_timeout};
 
 impl ImageStore {
     /// Returns a client for a server (`host[:port]`), with the proxies and certificates that apply to registries.

@@ -3,12 +3,11 @@
 use std::io::{self, BufWriter, Write};
 
 use hoist_oci::{Compression, Descriptor, LayerCompressionOptions};
+use hoist_registry::{DigestPin, Error};
 
 use super::export::WRITE_BUFFER_BYTES;
 use super::{ImageStore, blocking};
-use crate::error::Error;
 use crate::pipeline::decompress;
-use crate::store::DigestPin;
 
 /// Compresses what `fill` writes; returns the writer once everything has been passed to it.
 pub(super) fn compress<W: Write>(

@@ -1,11 +1,11 @@
 //! Collects the images of one index to send or save them.
 
 use hoist_oci::{Descriptor, Digest, ImageId, LayerCompressionOptions, media_type};
+use hoist_registry::{DigestPin, Error};
 
 use super::ImageStore;
 use super::portable::PortableManifest;
-use crate::error::Error;
-use crate::store::{DigestPin, IndexRecord, StoreRecords};
+use crate::store::{IndexRecord, StoreRecords};
 
 /// Which of an index's images must exist.
 #[derive(Debug, Clone, Copy)]

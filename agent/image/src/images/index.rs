@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use hoist_oci::{Attestation, Descriptor, Digest, ImageId, Index, LayerCompressionOptions, Platform, media_type};
+use hoist_registry::{DigestPin, Error, Reference};
 use serde_json::{Value, json};
 use tokio::io::AsyncWrite;
 
@@ -15,9 +16,7 @@ use super::{
     Image, ImageStore,
     portable::{PortableManifest, of_family},
 };
-use crate::error::Error;
-use crate::reference::Reference;
-use crate::store::{DigestPin, IndexMember, IndexRecord};
+use crate::store::{IndexMember, IndexRecord};
 
 /// The media type of an in-toto statement.
 const IN_TOTO_MEDIA_TYPE: &str = "application/vnd.in-toto+json";

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use hoist_oci::ContainerConfig;
 use hoist_proto::spec::Healthcheck;
+use hoist_registry::Error;
 use hoist_toolbox::json;
-
-use crate::error::Error;
 
 /// Applies the instructions in order. As in a Dockerfile, a new entrypoint does not inherit the command.
 pub(super) fn apply_all(config: &mut ContainerConfig, lines: &[String]) -> Result<(), Error> {

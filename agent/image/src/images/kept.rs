@@ -7,16 +7,13 @@ use std::path::PathBuf;
 
 use hoist_oci::ImageId;
 use hoist_proto::spec::HeldImage;
+use hoist_registry::{Error, ImagePeer, Reference, silent};
 use hoist_toolbox::CleanUp;
 
 use super::builtin::is_builtin;
 use super::lookup::familiar;
 use super::{ImageStore, PullNames};
 use crate::blocking::blocking;
-use crate::error::Error;
-use crate::options::ImagePeer;
-use crate::progress::silent;
-use crate::reference::Reference;
 
 /// Stands for a copy in the list of transfers. Nodes serve images by id, under any name.
 const COPY_NAME: &str = "hoist.invalid/copy";

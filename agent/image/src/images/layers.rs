@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hoist_oci::{Descriptor, Digest};
+use hoist_registry::{
+    DigestPin, DownloadProgress, Error, GrowingFile, LayerPhase, PullEvent, Repository, TransferProgress, download,
+};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::{ImageStore, blocking};
-use crate::error::Error;
 use crate::pipeline::unpack_layer;
-use crate::progress::{LayerPhase, PullEvent, TransferProgress};
-use crate::registry::{DownloadProgress, GrowingFile, Repository, download};
-use crate::store::{DigestPin, LayerRecord, NewLayer, chain_ids};
+use crate::store::{LayerRecord, NewLayer, chain_ids};
 use crate::unpack::UnpackSummary;
 
 /// A layer that an image needs.
@@ -202,7 +202,7 @@ impl LayerTask {
             let source = source.or_else(seen_again).map_err(|e| Error::io("open blob", &path, e))?;
             let layer = dirs.create()?;
             let (diff_id, unpacked) =
-                unpack_layer(source, &layer.path()).map_err(|e| Error::unpack(&id, &layer.path(), e))?;
+                unpack_layer(source, &layer.path()).map_err(|e| e.into_error(&id, &layer.path()))?;
             if diff_id != wanted.diff_id {
                 return Err(Error::Corrupt {
                     what: format!("unpacked layer {id}"),

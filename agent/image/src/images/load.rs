@@ -8,6 +8,10 @@ use std::io::{BufReader, Read, Write};
 use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, Index, Manifest, Platform, media_type};
+use hoist_registry::{
+    BlobStore, DigestPin, DigestPins, Error, LayerPhase, MAX_DOCUMENT_BYTES, PullEvent, Reference, TransferProgress,
+    silent,
+};
 use hoist_toolbox::json;
 use serde::Deserialize;
 use tokio::io::AsyncRead;
@@ -18,11 +22,8 @@ use super::index::LocalIndex;
 use super::layers::RequiredLayer;
 use super::pull::wanted_layers;
 use super::{ImageStore, LoadedImage, blocking};
-use crate::error::Error;
 use crate::pipeline::{Compression, decompress};
-use crate::progress::{LayerPhase, PullEvent, TransferProgress, silent};
-use crate::reference::Reference;
-use crate::store::{BlobStore, DigestPin, DigestPins, IndexMember, MAX_DOCUMENT_BYTES};
+use crate::store::IndexMember;
 use crate::tarball::{TarEntryKind, TarError, TarReader};
 
 /// The maximum number of files; an archive of images never has more.

@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use hoist_oci::{Digest, ImageConfig, ImageId};
+use hoist_registry::{Error, Reference, ReferenceError};
 use hoist_toolbox::path_match;
 
 use super::{HistoryEntry, Image, ImageListFilter, ImageStore, ImageSummary};
-use crate::error::Error;
-use crate::reference::{Reference, ReferenceError};
 use crate::store::StoreRecords;
 
 /// The result of a search for an image.

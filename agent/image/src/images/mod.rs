@@ -37,17 +37,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use fs_err as fs;
 use hoist_oci::{ImageConfig, ImageId};
 use hoist_proto::spec::RegistryCredentials;
+use hoist_registry::{BlobStore, DigestPins, Error, RegistryOptions, RegistryPool, RegistrySearchResult};
 use hoist_toolbox::json;
 use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
-use crate::error::Error;
-use crate::options::{BuiltinImageSource, ImageStoreOptions};
-use crate::registry::{RegistryPool, RegistrySearchResult};
-use crate::store::{BlobStore, DigestPins, LayerDirs, MountEpoch, StateFile, sync_file_system};
+use crate::store::{LayerDirs, MountEpoch, StateFile, sync_file_system};
 
 pub use artifact::{CacheLocation, CacheManifest};
 pub use built::{BuildLayer, BuiltImageOptions, BuiltLayer, ImageLease, LayerArchive};
+pub use builtin::{BuiltinImage, BuiltinImageSource};
 pub use cached::CachedImage;
 pub use index::{IndexFormat, IndexImage};
 pub use kept::KeptAs;
@@ -84,9 +83,19 @@ pub(crate) struct ImageStoreInner {
 impl ImageStore {
     /// Opens the store below `root` (`blobs/`, `images/`, `snapshots/`), and removes the remains of interrupted pulls.
     #[hoist_toolbox::boxed]
-    pub async fn open(root: &Path, options: ImageStoreOptions) -> Result<ImageStore, Error> {
+    pub async fn open(root: &Path, options: RegistryOptions) -> Result<ImageStore, Error> {
+        ImageStore::open_with_builtin(root, options, None).await
+    }
+
+    /// Like [`ImageStore::open`], for a store that also offers an image that is compiled into the binary.
+    #[hoist_toolbox::boxed]
+    pub async fn open_with_builtin(
+        root: &Path,
+        options: RegistryOptions,
+        builtin: Option<BuiltinImageSource>,
+    ) -> Result<ImageStore, Error> {
         let root = root.to_owned();
-        let images = blocking(move || ImageStore::open_now(root, options)).await?;
+        let images = blocking(move || ImageStore::open_now(root, options, builtin)).await?;
         images.drop_damaged().await?;
         images.collect().await?;
         if images.has_unsynced() {
@@ -95,7 +104,11 @@ impl ImageStore {
         Ok(images)
     }
 
-    fn open_now(root: PathBuf, options: ImageStoreOptions) -> Result<ImageStore, Error> {
+    fn open_now(
+        root: PathBuf,
+        options: RegistryOptions,
+        builtin: Option<BuiltinImageSource>,
+    ) -> Result<ImageStore, Error> {
         let records = root.join("images");
         fs::create_dir_all(&records).map_err(|e| Error::io("create", &records, e))?;
         let blobs = BlobStore::open(root.join("blobs"))?;
@@ -103,14 +116,13 @@ impl ImageStore {
         let state = StateFile::open(records.join("state.json"))?;
         dirs.reserve_names(state.view().layers.values().map(|layer| layer.dir.as_str()));
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let unpacks = if options.max_unpacks == 0 { processors } else { options.max_unpacks };
         blobs.clean_partials();
         let epoch = MountEpoch::now(&root)?;
         dirs.release_stale_holds(&epoch)?;
         Ok(ImageStore {
             inner: Arc::new(ImageStoreInner {
                 epoch,
-                builtin: options.builtin,
+                builtin,
                 blobs,
                 state,
                 dirs,
@@ -118,7 +130,7 @@ impl ImageStore {
                 transfers: DigestPins::default(),
                 downloads: Semaphore::new(options.max_downloads.max(1)),
                 uploads: Semaphore::new(options.max_uploads.max(1)),
-                unpacks: Arc::new(Semaphore::new(unpacks)),
+                unpacks: Arc::new(Semaphore::new(processors)),
                 registries: RegistryPool::new(options),
                 collecting: tokio::sync::RwLock::new(()),
                 configs: Mutex::new(HashMap::new()),
@@ -298,15 +310,15 @@ impl ImageStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::progress::silent;
-    use crate::reference::Reference;
+    use hoist_registry::Reference;
+    use hoist_registry::silent;
 
     fn sent<T: Send>(_: T) {}
 
     /// Servers run these futures on any of their threads.
     #[allow(dead_code)]
     fn futures_can_be_sent(images: &'static ImageStore, name: &'static Reference) {
-        sent(ImageStore::open(Path::new("/"), ImageStoreOptions::default()));
+        sent(ImageStore::open(Path::new("/"), RegistryOptions::default()));
         sent(images.pull(name, PullOptions::default(), silent()));
         sent(images.push(name, PushOptions::default(), silent()));
         sent(images.load(tokio::io::empty(), Vec::new(), silent()));

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_oci::{Digest, ImageId};
+use hoist_registry::Reference;
 
-use crate::reference::Reference;
 use crate::store::StoreRecords;
 
 /// Maximum number of repositories to mount from; each one makes the token longer.

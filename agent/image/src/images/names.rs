@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use hoist_oci::ImageId;
+use hoist_registry::{Error, Reference};
 
 use super::builtin::is_builtin;
 use super::lookup::{ImageMatch, familiar, find, has_label};
 use super::{ContainerUse, ImageRemoveOptions, ImageStore, PruneOptions, PruneReport, RemovedItem};
-use crate::error::Error;
-use crate::reference::Reference;
 use crate::store::StoreRecords;
 
 impl ImageStore {

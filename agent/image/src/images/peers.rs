@@ -11,12 +11,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use futures_util::stream::Stream;
 use hoist_oci::{AnyManifest, Digest, ImageId};
+use hoist_registry::{ArrivingBlob, BlobDirectory, DigestPin, Error, MAX_DOCUMENT_BYTES, Reference};
 
 use super::{Image, ImageStore, PullNames};
-use crate::error::Error;
-use crate::reference::Reference;
-use crate::registry::{ArrivingBlob, BlobDirectory};
-use crate::store::{DigestPin, MAX_DOCUMENT_BYTES};
 
 /// The prefix of tags that request an image by its id.
 const ID_TAG_PREFIX: &str = "id-";

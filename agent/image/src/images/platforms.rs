@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use hoist_oci::{AnyManifest, Digest, ImageId, Index, Manifest, Platform};
+use hoist_registry::Error;
 use hoist_toolbox::json;
 
 use super::lookup::{ImageMatch, find};
 use super::{Image, ImageStore, PlatformVariant};
-use crate::error::Error;
 use crate::store::{IndexRecord, StoreRecords};
 
 impl ImageStore {

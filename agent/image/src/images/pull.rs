@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, ImageId, Manifest, Platform, media_type};
 use hoist_proto::spec::{PullPolicy, RegistryCredentials};
+use hoist_registry::{
+    DigestPin, DownloadProgress, Error, GrowingFile, MAX_DOCUMENT_BYTES, PullEvent, Reference, Repository,
+    TransferProgress, download,
+};
 use hoist_toolbox::json;
 
 use super::layers::RequiredLayer;
 use super::lookup::find_name;
 use super::resolve::{ResolvedManifest, parse, wanted_tag};
 use super::{Image, ImageStore, PullNames, PullOptions};
-use crate::error::Error;
-use crate::progress::{PullEvent, TransferProgress};
-use crate::reference::Reference;
-use crate::registry::{DownloadProgress, GrowingFile, Repository, download};
-use crate::store::{DigestPin, ImageRecord, IndexOrigin, MAX_DOCUMENT_BYTES};
+use crate::store::{ImageRecord, IndexOrigin};
 
 impl ImageStore {
     /// Pulls an image, or returns the local one if the policy allows it.

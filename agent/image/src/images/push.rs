@@ -6,17 +6,13 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use hoist_oci::{Descriptor, Digest, Manifest, media_type};
+use hoist_registry::{DigestPin, Error, LayerPhase, PullEvent, Reference, Repository, TransferProgress, UploadOutcome};
 
 use super::export::WRITE_BUFFER_BYTES;
 use super::gather::{GatheredIndex, IndexCompleteness};
 use super::lookup::{familiar, find_name};
 use super::mount_sources::BlobMountSources;
 use super::{ImageStore, PushOptions, PushedManifest, blocking, portable::PortableManifest};
-use crate::error::Error;
-use crate::progress::{LayerPhase, PullEvent, TransferProgress};
-use crate::reference::Reference;
-use crate::registry::{Repository, UploadOutcome};
-use crate::store::DigestPin;
 
 impl ImageStore {
     /// Pushes the image with that name to its registry.

@@ -1,12 +1,10 @@
 //! Resolves a name at a registry to the image for a platform.
 
 use hoist_oci::{AnyManifest, Digest, Index, Manifest, Platform};
+use hoist_registry::{Error, RawManifest, Reference, Repository};
 
 use super::ImageStore;
 use super::lookup::find_name;
-use crate::error::Error;
-use crate::reference::Reference;
-use crate::registry::{RawManifest, Repository};
 
 /// Maximum depth of indexes within indexes.
 const MAX_INDEX_DEPTH: usize = 4;
@@ -129,6 +127,6 @@ pub(super) fn parse(document: &RawManifest, reference: &Reference) -> Result<Any
 pub(super) fn wanted_tag(reference: &Reference) -> String {
     match reference.digest() {
         Some(digest) => digest.to_string(),
-        None => reference.tag().unwrap_or(crate::reference::DEFAULT_TAG).to_owned(),
+        None => reference.tag().unwrap_or(hoist_registry::DEFAULT_TAG).to_owned(),
     }
 }

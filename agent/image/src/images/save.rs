@@ -8,6 +8,7 @@ use std::{
 use hoist_oci::{
     AnyManifest, Descriptor, Digest, ImageId, Index, LayerCompressionOptions, Manifest, Platform, media_type,
 };
+use hoist_registry::{BlobStore, Error, Reference};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
@@ -20,9 +21,7 @@ use super::{
     ImageStore, SaveFormat, blocking,
     portable::{PortableManifest, of_family},
 };
-use crate::error::Error;
-use crate::reference::Reference;
-use crate::store::{BlobStore, IndexRecord, StoreRecords};
+use crate::store::{IndexRecord, StoreRecords};
 use crate::tarball::{TarEntry, TarEntryKind, TarTimestamp, TarWriter};
 
 /// An entry of Docker's `manifest.json`.

@@ -4,10 +4,10 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use hoist_registry::Error;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::{ImageStore, Snapshot};
-use crate::error::Error;
 
 impl Snapshot {
     /// Returns the bytes that a directory of the container's own layer occupies on the disk. Blocks.

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use fs_err as fs;
 use hoist_oci::{Digest, ImageId};
+use hoist_registry::Error;
 use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 
 use super::built::write_layer;
 use super::export::WRITE_BUFFER_BYTES;
 use super::{ImageStore, Snapshot, blocking};
-use crate::error::Error;
 use crate::overlay::{OverlayDirs, mount_detached};
 use crate::quota;
 use crate::store::{LayerDirs, sync_tree};
@@ -119,7 +119,7 @@ impl ImageStore {
             let options = UnpackOptions { whiteouts: true, ..UnpackOptions::default() };
             unpack(root.file().as_fd(), BufReader::with_capacity(WRITE_BUFFER_BYTES, layer), &options)
                 .map(drop)
-                .map_err(|e| Error::unpack(file.display().to_string(), &upper, e))
+                .map_err(|e| e.into_error(file.display().to_string(), &upper))
         })
         .await
     }
@@ -313,7 +313,7 @@ fn fill_like(dir: &Path, like: &Path, layer: impl Read + Send) -> Result<fs::Fil
     let mut layer = BufReader::with_capacity(WRITE_BUFFER_BYTES, layer);
     let options = UnpackOptions { whiteouts: true, ..UnpackOptions::default() };
     unpack(root.file().as_fd(), &mut layer, &options)
-        .map_err(|e| Error::unpack("a container's files".to_owned(), dir, e))?;
+        .map_err(|e| e.into_error("a container's files".to_owned(), dir))?;
     // The sender reports its own failure at the end of the stream.
     std::io::copy(&mut layer, &mut std::io::sink()).map_err(|e| Error::io("receive the files of", dir, e))?;
     Ok(root)

@@ -4,18 +4,16 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use hoist_oci::{ContainerConfig, Descriptor, Digest, ImageConfig, ImageId, LayerCompressionOptions, Platform};
 use hoist_proto::spec::{PullPolicy, RegistryCredentials};
+use hoist_registry::{ImagePeer, Reference};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::options::ImagePeer;
-use crate::reference::Reference;
 
 /// Options for pulling an image.
 #[derive(Debug, Clone)]
 pub struct PullOptions {
     /// The platform to choose from an index; this machine's if `None`.
     pub platform: Option<Platform>,
-    /// Credentials; those of [`ImageStoreOptions::auth_file`](crate::ImageStoreOptions::auth_file) if `None`.
+    /// Credentials; those of [`RegistryOptions::auth_file`](crate::RegistryOptions::auth_file) if `None`.
     pub auth: Option<RegistryCredentials>,
     /// When to contact the registry; by default always, as the tag may have moved.
     pub policy: PullPolicy,
@@ -66,7 +64,7 @@ impl Default for PullOptions {
 /// Options for pushing an image.
 #[derive(Debug, Clone, Default)]
 pub struct PushOptions {
-    /// Credentials; those of [`ImageStoreOptions::auth_file`](crate::ImageStoreOptions::auth_file) if `None`.
+    /// Credentials; those of [`RegistryOptions::auth_file`](crate::RegistryOptions::auth_file) if `None`.
     pub auth: Option<RegistryCredentials>,
     /// The form in which layers are sent; it does not apply to an index, whose layers are already in their final form.
     pub layers: LayerCompressionOptions,

@@ -5,10 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
+use hoist_registry::Error;
 use hoist_toolbox::AtomicWrite;
 use serde::{Deserialize, Serialize};
-
-use crate::error::Error;
 
 /// Replaces a file atomically: after a power failure, it is either the old or the new one.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), Error> {

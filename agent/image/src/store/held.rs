@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use fs_err as fs;
+use hoist_registry::Error;
 use hoist_toolbox::json;
 
 use super::durable::MountEpoch;
 use super::layers::{LayerDirs, names};
-use crate::error::Error;
 
 impl LayerDirs {
     fn mark(&self, name: &str) -> PathBuf {

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use fs_err as fs;
 use hoist_oci::Digest;
+use hoist_registry::Error;
 use hoist_toolbox::ids::RecordedOwner;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::spread_subdirectories;
-use crate::error::Error;
 use crate::unpack::{SafeRoot, remove_tree};
 
 /// Returns the chain ids of layers, oldest first: each identifies a layer together with all those below it.

@@ -7,12 +7,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use hoist_registry::Error;
 use hoist_toolbox::ids::opaque_attribute;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::layers::copy_dir_metadata;
-use crate::error::Error;
 use crate::overlay::is_opaque;
 use crate::unpack::remove_tree;
 

@@ -5,21 +5,17 @@
 //! a layer directory that a build needs, even if no image uses it. Only the records count: a blob or directory that
 //! they do not contain is a leftover and never used.
 
-mod blobs;
 mod directory_hint;
 mod durable;
 mod held;
 mod layers;
 mod merge;
-mod pins;
 mod platforms;
 mod state;
 
-pub(crate) use blobs::{BlobStore, BlobWriter, MAX_DOCUMENT_BYTES, PartialBlob};
 pub use directory_hint::spread_subdirectories;
 pub(crate) use durable::{MountEpoch, sync_file_system, sync_tree};
 pub(crate) use layers::{LayerDirs, NewLayer, chain_ids};
 pub(crate) use merge::merge;
-pub(crate) use pins::{DigestPin, DigestPins};
 pub(crate) use platforms::IndexOrigin;
 pub(crate) use state::{ImageRecord, IndexMember, IndexRecord, LayerRecord, StateFile, StoreRecords};

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use hoist_oci::{Descriptor, Digest, ImageId};
+use hoist_registry::Error;
 use hoist_toolbox::{AtomicWrite, chain, damage, json};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::durable::{MountEpoch, write_atomically};
-use crate::error::Error;
 
 const FORMAT_VERSION: u32 = 1;
 

@@ -13,7 +13,7 @@ mod write;
 
 use std::io::{self, BufRead};
 use std::os::fd::BorrowedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::tarball::{TarError, TarReader};
 
@@ -101,6 +101,14 @@ impl UnpackError {
             }
             _ => false,
         }
+    }
+
+    /// Returns the error for a layer that could not be unpacked to `root`; a full disk has its own variant.
+    pub(crate) fn into_error(self, layer: impl Into<String>, root: &Path) -> hoist_registry::Error {
+        if self.is_disk_full() {
+            return hoist_registry::Error::DiskFull { path: root.to_owned() };
+        }
+        hoist_registry::Error::Unpack { layer: layer.into(), source: Box::new(self) }
     }
 
     fn io(action: &'static str, path: &[u8], source: impl Into<io::Error>) -> UnpackError {

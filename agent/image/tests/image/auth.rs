@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
-use hoist_image::{Error, ImageStoreOptions, PullOptions, PushOptions, RegistryCredentials, stored_credentials};
+use hoist_image::{Error, PullOptions, PushOptions, RegistryCredentials, RegistryOptions, stored_credentials};
 
 use crate::support::*;
 
@@ -142,7 +142,7 @@ async fn registry_accepts_bearer_tokens_from_a_token_server() {
     let me = RegistryCredentials { username: "me".into(), password: "secret".into(), ..Default::default() };
     for name in ["public/app:1", "private/app:1"] {
         let push = PushOptions { auth: Some(me.clone()), ..PushOptions::default() };
-        publish_with(&registry.name(name), &[("f", b"1")], push, ImageStoreOptions::default()).await;
+        publish_with(&registry.name(name), &[("f", b"1")], push, RegistryOptions::default()).await;
     }
     let store = TempImageStore::new().await;
     let pull = |name: &str, auth: Option<RegistryCredentials>| {

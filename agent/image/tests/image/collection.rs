@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use hoist_image::{ImageStore, ImageStoreOptions, ImportOptions, PruneOptions, Reference};
+use hoist_image::{ImageStore, ImportOptions, PruneOptions, Reference, RegistryOptions};
 
 use crate::support::*;
 
@@ -50,6 +50,6 @@ async fn store_opens_with_an_unfinished_layer_and_a_trash_that_was_not_emptied()
     for leftover in ["snapshots/l/1/bin", "snapshots/trash/2/bin"] {
         fs_err::create_dir_all(store.dir.path().join(leftover)).unwrap();
     }
-    ImageStore::open(store.dir.path(), ImageStoreOptions::default()).await.unwrap();
+    ImageStore::open(store.dir.path(), RegistryOptions::default()).await.unwrap();
     assert!(store.names("snapshots/l").is_empty() && store.names("snapshots/trash").is_empty());
 }

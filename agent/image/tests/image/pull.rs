@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hoist_image::{
-    Error, ImageListFilter, ImageRemoveOptions, ImageStoreOptions, LayerPhase, PruneOptions, PullEvent, PullOptions,
-    PullPolicy, PushOptions, Reference, RegistryCredentials, RemovedItem, RetryPolicy, stored_credentials,
+    Error, ImageListFilter, ImageRemoveOptions, LayerPhase, PruneOptions, PullEvent, PullOptions, PullPolicy,
+    PushOptions, Reference, RegistryCredentials, RegistryOptions, RemovedItem, RetryPolicy, stored_credentials,
 };
 
 use crate::support::*;
@@ -110,7 +110,7 @@ async fn basic_auth_works_with_given_and_stored_credentials() {
         &name,
         &[("f", b"1")],
         PushOptions { auth: auth("secret"), ..PushOptions::default() },
-        ImageStoreOptions::default(),
+        RegistryOptions::default(),
     )
     .await;
 
@@ -129,7 +129,7 @@ async fn basic_auth_works_with_given_and_stored_credentials() {
     // The credentials come from a file.
     let file = registry.dir.path().join("config.json");
     fs_err::write(&file, format!(r#"{{"auths":{{"{domain}":{{"auth":"bWU6c2VjcmV0"}}}}}}"#)).unwrap();
-    let store = TempImageStore::with(ImageStoreOptions { auth_file: Some(file), ..Default::default() }).await;
+    let store = TempImageStore::with(RegistryOptions { auth_file: Some(file), ..Default::default() }).await;
     store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap();
 }
 
@@ -161,7 +161,7 @@ async fn private_ca_is_trusted_only_when_configured() {
     let host = certs.join(name.domain());
     fs_err::create_dir_all(&host).unwrap();
     fs_err::copy(registry.dir.path().join("ca.crt"), host.join("ca.crt")).unwrap();
-    let trusting = ImageStoreOptions { certs_dirs: vec![certs], ..Default::default() };
+    let trusting = RegistryOptions { certs_dirs: vec![certs], ..Default::default() };
     publish_with(&name, &[("f", b"1")], PushOptions::default(), trusting.clone()).await;
     let store = TempImageStore::with(trusting).await;
     store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap();
@@ -170,11 +170,9 @@ async fn private_ca_is_trusted_only_when_configured() {
     let error = strict.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }) && error.to_string().contains("certificate"), "{error}");
     // An untrusted certificate is accepted if the registry is listed as insecure, or is on loopback.
-    let lax = TempImageStore::with(ImageStoreOptions {
-        insecure_registries: vec!["0.0.0.0/32".into()],
-        ..Default::default()
-    })
-    .await;
+    let lax =
+        TempImageStore::with(RegistryOptions { insecure_registries: vec!["0.0.0.0/32".into()], ..Default::default() })
+            .await;
     lax.images.pull(&name, PullOptions::default(), quiet()).await.unwrap();
     strict.images.pull(&registry.name("secure:1"), PullOptions::default(), quiet()).await.unwrap();
 }
@@ -211,7 +209,7 @@ async fn large_layer_is_read_in_ranges_and_in_one_piece_after_an_error() {
         let proxy = FaultProxy::before(registry.port, move |line| {
             fault.take_if(|_| line.contains("bytes=500000-599999")).unwrap_or(ResponseFault::None)
         });
-        let store = TempImageStore::with(ImageStoreOptions { range_bytes: 100_000, ..Default::default() }).await;
+        let store = TempImageStore::with(RegistryOptions { range_bytes: 100_000, ..Default::default() }).await;
         let image = store.images.pull(&at(proxy.port, "big:1"), PullOptions::default(), quiet()).await.unwrap();
         assert_eq!(fs_err::read(image.layer_dirs[0].join("data")).unwrap(), data);
         let counts = (proxy.count("bytes=500010-"), proxy.count("bytes=1900000-1999999"));
@@ -230,7 +228,7 @@ async fn large_layer_arrives_from_a_registry_that_ignores_or_limits_ranges() {
             let is_bounded = request.header("range").ends_with(|c: char| c.is_ascii_digit());
             status.filter(|_| is_bounded).map(faulty_registry::MockResponse::new)
         });
-        let store = TempImageStore::with(ImageStoreOptions { range_bytes: 10_000, ..Default::default() }).await;
+        let store = TempImageStore::with(RegistryOptions { range_bytes: 10_000, ..Default::default() }).await;
         let image = store.images.pull(&registry.name("big:1"), PullOptions::default(), quiet()).await.unwrap();
         assert_eq!(fs_err::read(image.layer_dirs[0].join("data")).unwrap(), data);
     }
@@ -251,7 +249,7 @@ async fn truncated_blob_is_reported_and_next_pull_resumes_it() {
         ResponseFault::CutAfter(cut)
     });
     let retry = RetryPolicy { first_pause: Duration::from_millis(10), ..RetryPolicy::default() };
-    let store = TempImageStore::with(ImageStoreOptions { max_attempts: 2, retry, ..Default::default() }).await;
+    let store = TempImageStore::with(RegistryOptions { max_attempts: 2, retry, ..Default::default() }).await;
     let name = at(proxy.port, "big:1");
     let error = store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Truncated { got: 1_000_000, .. }), "{error:?}");
@@ -382,7 +380,7 @@ async fn pull_to_full_disk_reports_it_and_cleans_up() {
     // The first disk is too small for the blob, the second for the blob together with its unpacked contents.
     for size in [1 << 20, 5 << 20] {
         let disk = SmallDisk::new(size);
-        let images = hoist_image::ImageStore::open(disk.0.path(), ImageStoreOptions::default()).await.unwrap();
+        let images = hoist_image::ImageStore::open(disk.0.path(), RegistryOptions::default()).await.unwrap();
         let error = images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
         assert!(matches!(error, Error::DiskFull { .. }), "{error:?}");
         let left = sh("find . -type f | grep -v state.json || true; ls snapshots/l", disk.0.path());

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hoist_image::{
-    CommitOptions, Digest, Error, Image, ImageStoreOptions, LayerPhase, PullEvent, PullOptions, PushOptions, Reference,
-    RegistryCredentials, RegistryProxies, RetryPolicy, TransferProgress, media_type,
+    CommitOptions, Digest, Error, Image, LayerPhase, PullEvent, PullOptions, PushOptions, Reference,
+    RegistryCredentials, RegistryOptions, RegistryProxies, RetryPolicy, TransferProgress, media_type,
 };
 use serde_json::{Value, json};
 
@@ -17,21 +17,21 @@ use crate::support::{
 };
 
 /// Returns the usual options with much shorter pauses. The time limits stay, so that a busy machine causes no retry.
-fn quick() -> ImageStoreOptions {
+fn quick() -> RegistryOptions {
     let retry = RetryPolicy {
         first_pause: Duration::from_millis(20),
         longest_pause: Duration::from_secs(2),
         ..RetryPolicy::default()
     };
-    ImageStoreOptions { retry, ..ImageStoreOptions::default() }
+    RegistryOptions { retry, ..RegistryOptions::default() }
 }
 
 const SHORT_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// Returns the options for a test of the time limits.
-fn impatient() -> ImageStoreOptions {
+fn impatient() -> RegistryOptions {
     let retry = RetryPolicy { answer: SHORT_TIME_LIMIT, stalled: SHORT_TIME_LIMIT, ..quick().retry };
-    ImageStoreOptions { retry, ..quick() }
+    RegistryOptions { retry, ..quick() }
 }
 
 /// The reported progress.
@@ -71,7 +71,7 @@ impl MockRegistryFixture {
         MockRegistryFixture::with(odd, quick()).await
     }
 
-    async fn with(odd: MockRegistry, options: ImageStoreOptions) -> MockRegistryFixture {
+    async fn with(odd: MockRegistry, options: RegistryOptions) -> MockRegistryFixture {
         MockRegistryFixture { odd, store: TempImageStore::with(options).await, heard: RecordedProgress::default() }
     }
 
@@ -390,7 +390,7 @@ async fn mirror_of_any_registry_gets_only_its_own_login_and_is_skipped_when_it_f
     let logins = tempfile::NamedTempFile::new().unwrap();
     let stored = serde_json::json!({ "auths": { mirror.address(): { "username": "m", "password": "m" } } });
     fs_err::write(logins.path(), stored.to_string()).unwrap();
-    let options = ImageStoreOptions {
+    let options = RegistryOptions {
         mirrors_by_registry: [(registry.address(), vec![format!("http://{}", mirror.address())])].into(),
         mirror_auth_file: Some(logins.path().to_owned()),
         ..quick()
@@ -416,7 +416,7 @@ async fn hanging_mirror_is_tried_only_once() {
     let nowhere = Some("http://127.0.0.1:1".to_owned());
     let proxies = RegistryProxies { http: nowhere.clone(), https: nowhere, none_for: Some(String::new()) };
     let mirrors = [&hanging, &working].map(|odd| format!("http://{}", odd.address())).to_vec();
-    let store = TempImageStore::with(ImageStoreOptions { mirrors, proxies, ..impatient() }).await;
+    let store = TempImageStore::with(RegistryOptions { mirrors, proxies, ..impatient() }).await;
     let name = Reference::parse("a:1").unwrap();
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
@@ -446,7 +446,7 @@ async fn registry_can_switch_to_tls_and_proxy_can_be_bypassed() {
         let proxies =
             RegistryProxies { http: nowhere.clone(), https: nowhere.clone(), none_for: Some(none_for.into()) };
         let insecure_registries = vec!["0.0.0.0".into()];
-        let store = TempImageStore::with(ImageStoreOptions { proxies, insecure_registries, ..quick() }).await;
+        let store = TempImageStore::with(RegistryOptions { proxies, insecure_registries, ..quick() }).await;
         let pulled = store.images.pull(&name, PullOptions::default(), Arc::new(())).await;
         assert_eq!(pulled.is_ok(), reached, "{none_for}: {pulled:?}");
     }

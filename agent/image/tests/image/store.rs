@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hoist_image::tarball::{TarEntry, TarEntryKind, TarWriter};
 use hoist_image::{
     BuiltinImage, ChangeKind, CommitOptions, ContainerConfig, ContainerUse, Error, Image, ImageListFilter,
-    ImageRemoveOptions, ImageStore, ImageStoreOptions, ImportOptions, PruneOptions, Reference, RemovedItem, SaveFormat,
+    ImageRemoveOptions, ImageStore, ImportOptions, PruneOptions, Reference, RegistryOptions, RemovedItem, SaveFormat,
 };
 
 use crate::support::*;
@@ -367,7 +367,7 @@ async fn store_contents_survive_reopening() {
     let image = import(&store.images, "a", &[("f", b"1")]).await;
     let snapshot = store.images.prepare("c", &image.id).await.unwrap();
     store.images.sync().await.unwrap();
-    let again = ImageStore::open(store.dir.path(), ImageStoreOptions::default()).await.unwrap();
+    let again = ImageStore::open(store.dir.path(), RegistryOptions::default()).await.unwrap();
     assert_eq!(again.get("a").await.unwrap().id, image.id);
     assert_eq!(again.snapshot("c").await.unwrap(), snapshot);
     assert_eq!(again.snapshots().await.unwrap(), ["c"]);
@@ -388,7 +388,7 @@ async fn reopening_discards_leftovers_and_unsynced_records() {
     fs_err::create_dir_all(root.join("snapshots/l/zz/deep")).unwrap();
     fs_err::create_dir_all(root.join("snapshots/trash/1")).unwrap();
     fs_err::write(root.join("images/.tmp-1"), b"{").unwrap();
-    let again = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
+    let again = ImageStore::open(&root, RegistryOptions::default()).await.unwrap();
     assert_eq!(again.get("a").await.unwrap().id, image.id);
     assert_eq!(store.names("snapshots/l"), std::slice::from_ref(&layer));
     assert!(store.names("snapshots/trash").is_empty());
@@ -403,7 +403,7 @@ async fn reopening_discards_leftovers_and_unsynced_records() {
     let past = serde_json::json!({"boot": "another", "device": 1});
     state["layers"].as_object_mut().unwrap().values_mut().for_each(|l| l["unsynced"] = past.clone());
     fs_err::write(&path, state.to_string()).unwrap();
-    let after = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
+    let after = ImageStore::open(&root, RegistryOptions::default()).await.unwrap();
     assert!(after.get("a").await.is_err());
     assert!(store.names("snapshots/l").is_empty() && store.names("blobs/sha256").is_empty());
 
@@ -411,15 +411,15 @@ async fn reopening_discards_leftovers_and_unsynced_records() {
     let image = import(&after, "b", &[("f", b"1")]).await;
     after.sync().await.unwrap();
     fs_err::write(root.join("blobs/sha256").join(image.id.hex()), b"{}").unwrap();
-    let damaged = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
+    let damaged = ImageStore::open(&root, RegistryOptions::default()).await.unwrap();
     assert!(matches!(damaged.get("b").await, Err(Error::NotFound(_))));
     // If neither the state file nor its copy can be read, the error names it, and it is not overwritten.
     fs_err::write(&path, "{").unwrap();
     fs_err::write(path.with_extension("copy"), "{").unwrap();
-    let error = ImageStore::open(&root, ImageStoreOptions::default()).await.err().unwrap().to_string();
+    let error = ImageStore::open(&root, RegistryOptions::default()).await.err().unwrap().to_string();
     assert!(error.contains("state.json"), "{error}");
     fs_err::write(&path, r#"{"version":99,"images":{},"layers":{}}"#).unwrap();
     assert!(
-        ImageStore::open(&root, ImageStoreOptions::default()).await.err().unwrap().to_string().contains("version 99")
+        ImageStore::open(&root, RegistryOptions::default()).await.err().unwrap().to_string().contains("version 99")
     );
 }

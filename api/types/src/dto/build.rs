@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hoist_build::{
+use hoist_build_base::{
     Attestations, BuildEvent, BuildResult, CacheLocation, ImageOutput,
     dockerfile::{
         Span,

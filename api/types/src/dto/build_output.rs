@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hoist_build::{Compression, ImageOutput, PushMode};
+use hoist_build_base::{ImageOutput, PushMode};
+use hoist_oci::Compression;
 
 use super::build::RequestedOutput;
 use crate::InvalidRequest;
@@ -198,7 +199,7 @@ impl ImageAttributes {
 }
 
 fn tagged(name: &str) -> bool {
-    hoist_image::Reference::parse(name).is_ok_and(|name| name.tag().is_some() || name.digest().is_some())
+    hoist_registry::Reference::parse(name).is_ok_and(|name| name.tag().is_some() || name.digest().is_some())
 }
 
 impl RequestedOutput {

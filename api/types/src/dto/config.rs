@@ -1,6 +1,6 @@
 //! `ContainerConfig`: the part of a container's settings that does not depend on the host.
 
-pub use hoist_image::HealthConfig;
+pub use hoist_oci::HealthConfig;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -46,7 +46,7 @@ pub struct ContainerListEntry {
     pub mounts: Vec<MountPoint>,
     /// The manifest of the container's image. Hoist does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub image_manifest_descriptor: Option<hoist_image::Descriptor>,
+    pub image_manifest_descriptor: Option<hoist_oci::Descriptor>,
     /// Only in a project's list: the exit code if the container has exited, even if it is about to restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i64>,

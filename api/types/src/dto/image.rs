@@ -35,7 +35,7 @@ pub struct ImageManifestSummary {
     pub id: String,
     /// The manifest's descriptor, with OCI's field names.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub descriptor: Option<hoist_image::Descriptor>,
+    pub descriptor: Option<hoist_oci::Descriptor>,
     #[serde(default)]
     pub available: bool,
     #[serde(default)]
@@ -58,7 +58,7 @@ pub struct ManifestSize {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ManifestImage {
-    pub platform: hoist_image::Platform,
+    pub platform: hoist_oci::Platform,
     #[serde(default)]
     pub containers: Vec<String>,
     #[serde(default)]
@@ -128,8 +128,8 @@ pub struct ImageInspectMetadata {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DistributionInspect {
-    pub descriptor: hoist_image::Descriptor,
-    pub platforms: Vec<hoist_image::Platform>,
+    pub descriptor: hoist_oci::Descriptor,
+    pub platforms: Vec<hoist_oci::Platform>,
 }
 
 /// `ImageSearchResponseItem`.

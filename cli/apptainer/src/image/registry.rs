@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use hoist_image::{
-    AnyManifest, Descriptor, ImageConfig, ImageStoreOptions, Manifest, Platform, Reference, RegistryCredentials,
+    AnyManifest, Descriptor, ImageConfig, Manifest, Platform, Reference, RegistryCredentials, RegistryOptions,
     RemoteManifest, RemoteRegistryClient,
 };
 use hoist_toolbox::json;
@@ -64,12 +64,12 @@ impl RegistryConnection {
         let docker =
             std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(|| home.map(|home| home.join(".docker")));
         let auth_file = registry.authfile.clone().or(own).or_else(|| docker.map(|path| path.join("config.json")));
-        let options = ImageStoreOptions {
+        let options = RegistryOptions {
             mirrors: file.registry_mirrors,
             mirrors_by_registry: file.mirrors,
             insecure_registries: file.insecure_registries,
             auth_file,
-            ..ImageStoreOptions::default()
+            ..RegistryOptions::default()
         };
         let auth = registry.docker_username.as_ref().map(|username| RegistryCredentials {
             username: username.clone(),

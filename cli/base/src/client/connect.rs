@@ -2,12 +2,15 @@
 
 use std::{
     io,
+    path::Path,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use hoist_docker::dto::system::SystemVersionResponse;
+use hoist_oci::Platform;
 use http_body_util::{Empty, combinators::BoxBody};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -18,7 +21,7 @@ use tokio::{
 
 use super::{
     Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles,
-    autostart::{DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME},
+    autostart::{DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME, WhenAbsent},
     early_response::EarlyResponseStream,
     unit,
 };
@@ -43,7 +46,7 @@ type KeptConnection = (SendRequest<RequestBody>, Instant);
 pub struct Client {
     host: DaemonHost,
     tls: Option<TlsFiles>,
-    autostart: Option<Autostart>,
+    when_absent: WhenAbsent,
     /// Whether users without root can also run the command.
     for_queue: bool,
     /// Additional headers for each request.
@@ -54,26 +57,39 @@ pub struct Client {
     pub(super) gaps: Arc<Mutex<super::AnswerGaps>>,
     /// The connections over SSH that have had a response, with its time.
     kept: Arc<Mutex<Vec<KeptConnection>>>,
+    /// What a daemon on another machine has said of itself.
+    platform: Arc<OnceLock<Platform>>,
 }
 
 impl Client {
-    /// Creates a client. With `autostart`, it starts the daemon if none is running.
-    pub fn new(host: DaemonHost, autostart: Option<Autostart>) -> Self {
+    /// Creates a client for a daemon that must be running.
+    pub fn new(host: DaemonHost) -> Self {
         Self {
             host,
             tls: None,
-            autostart,
+            when_absent: WhenAbsent::Fail,
             for_queue: false,
             headers: Vec::new(),
             trace: None,
             gaps: Arc::default(),
             kept: Arc::default(),
+            platform: Arc::default(),
         }
+    }
+
+    /// Creates a client that starts the daemon if none is running.
+    pub fn starting(host: DaemonHost, autostart: impl Autostart + 'static) -> Self {
+        Self { when_absent: WhenAbsent::Start(Arc::new(autostart)), ..Self::new(host) }
+    }
+
+    /// Creates a client for a binary without a daemon. Unless one runs here, it explains how to create a context.
+    pub fn without_context(run_root: &Path) -> Self {
+        Self { when_absent: WhenAbsent::AskForContext, ..Self::new(DaemonHost::from_run_root(run_root)) }
     }
 
     /// Creates a client of a daemon on another machine, which is identified by its certificate.
     pub fn over_tls(host: DaemonHost, files: TlsFiles) -> Self {
-        Self { tls: Some(files), ..Self::new(host, None) }
+        Self { tls: Some(files), ..Self::new(host) }
     }
 
     /// Sets the additional headers for each request.
@@ -108,14 +124,40 @@ impl Client {
         self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the settings with which the client starts its daemon, if it does.
-    pub fn autostart(&self) -> Option<&Autostart> {
-        self.autostart.as_ref()
+    /// Returns how the client starts its daemon, if it does.
+    pub fn autostart(&self) -> Option<&dyn Autostart> {
+        match &self.when_absent {
+            WhenAbsent::Start(autostart) => Some(autostart.as_ref()),
+            WhenAbsent::Fail | WhenAbsent::AskForContext => None,
+        }
     }
 
     /// Returns a client for the same daemon that does not start it.
     pub fn without_autostart(&self) -> Self {
-        Self { autostart: None, ..self.clone() }
+        match self.when_absent {
+            WhenAbsent::Start(_) => Self { when_absent: WhenAbsent::Fail, ..self.clone() },
+            WhenAbsent::Fail | WhenAbsent::AskForContext => self.clone(),
+        }
+    }
+
+    /// Asks a daemon on another machine for its processor, which need not be that of this one.
+    ///
+    /// # Errors
+    /// Fails if the daemon does not answer.
+    pub async fn learn_platform(&self) -> Result<(), ClientError> {
+        if matches!(self.host, DaemonHost::Unix(_)) || self.platform.get().is_some() {
+            return Ok(());
+        }
+
+        let version: SystemVersionResponse = self.get("/version").read().await?;
+        self.platform.get_or_init(|| Platform::new(&version.os, &version.arch));
+        Ok(())
+    }
+
+    /// Returns the daemon's platform once [`learn_platform`](Self::learn_platform) has asked, and before that this
+    /// machine's.
+    pub fn platform(&self) -> Platform {
+        self.platform.get().cloned().unwrap_or_else(Platform::host)
     }
 
     pub fn host(&self) -> &DaemonHost {
@@ -183,14 +225,15 @@ impl Client {
     /// Opens a connection; starts the daemon first if none is running and `autostart` allows it.
     pub async fn open(&self) -> Result<Pin<Box<dyn DaemonStream>>, ClientError> {
         let stream = match self.dial().await {
-            Err(err)
-                if matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
-                    && self.autostart.is_some() =>
-            {
-                if let Some(autostart) = &self.autostart {
-                    autostart.start()?;
+            Err(err) if matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
+                match &self.when_absent {
+                    WhenAbsent::Fail => Err(err),
+                    WhenAbsent::AskForContext => return Err(ClientError::NoContext),
+                    WhenAbsent::Start(autostart) => {
+                        autostart.start()?;
+                        self.dial_patiently().await
+                    }
                 }
-                self.dial_patiently().await
             }
             other => other,
         };

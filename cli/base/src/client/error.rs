@@ -18,6 +18,9 @@ pub enum ClientError {
         #[source]
         source: io::Error,
     },
+    /// The binary is only the client, and nothing names a daemon.
+    #[error("no daemon is chosen, and this is only the client of Hoist, which has none of its own")]
+    NoContext,
     /// The daemon could not be started; contains its own message.
     #[error("the daemon did not start: {reason}")]
     Start { reason: String, log: PathBuf },
@@ -77,6 +80,11 @@ impl ClientError {
                         .to_owned(),
                 ]
             }
+            Self::NoContext => vec![
+                "for a machine that has Hoist: hoist context create lab --docker host=ssh://USER@HOST".to_owned(),
+                "for one that has not: hoist node add --init lab --from RELEASE ssh://USER@HOST".to_owned(),
+                "then choose it: hoist context use lab".to_owned(),
+            ],
             Self::SpeaksTls { .. } => vec!["use --tlsverify, with --tlscacert, --tlscert and --tlskey".to_owned()],
             Self::UnitStart { .. } => vec!["see its log: journalctl -u hoist".to_owned()],
             Self::Silent { .. } => {

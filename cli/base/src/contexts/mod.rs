@@ -64,7 +64,7 @@ pub fn client(choice: &DaemonSelection, store: &ContextStore) -> Result<Option<C
         let unverified = unverified.then(|| TlsFiles { skip_verify: true, ..TlsFiles::in_dir(&store.tls_dir(&name)) });
         return Ok(Some(match unverified.or_else(|| store.tls(&name)) {
             Some(files) => Client::over_tls(host, files),
-            None => Client::new(host, None),
+            None => Client::new(host),
         }));
     }
     let Some(text) = choice.host.clone().or_else(|| env("HOIST_HOST")).or_else(|| env("DOCKER_HOST")) else {
@@ -73,7 +73,7 @@ pub fn client(choice: &DaemonSelection, store: &ContextStore) -> Result<Option<C
     let host = DaemonHost::parse_for(&text, choice.tls.is_some())?;
     Ok(Some(match (&host, &choice.tls) {
         (DaemonHost::Tcp(_), Some(files)) => Client::over_tls(host, files.clone()),
-        _ => Client::new(host, None),
+        _ => Client::new(host),
     }))
 }
 

@@ -5,12 +5,29 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_proto::spec::RunAs;
+
+use crate::client::{Client, ClientError, DaemonHost};
+
+/// Who the caller is on the daemon's machine.
+#[derive(Debug, Clone, Default)]
+enum Login {
+    /// The user of this process.
+    #[default]
+    Local,
+    /// The account that a daemon on another machine has named.
+    Remote(RunAs),
+    /// The daemon is on another machine, and does not say.
+    Unknown,
+}
+
 /// The environment of a command line. Tests can replace parts of it.
 #[derive(Debug, Clone, Default)]
 pub struct CallerEnvironment {
     env: Option<BTreeMap<String, String>>,
     directory: Option<PathBuf>,
     person: Option<CallerIdentity>,
+    login: Login,
 }
 
 /// The calling user.
@@ -28,10 +45,47 @@ impl CallerEnvironment {
         Self::default()
     }
 
+    /// Returns the environment of this process, with the ids and the home that the caller has on the daemon's machine.
+    /// Those of a laptop would be another user's there.
+    ///
+    /// # Errors
+    /// Fails if the daemon cannot be asked.
+    pub async fn for_daemon(client: &Client) -> Result<Self, ClientError> {
+        if matches!(client.host(), DaemonHost::Unix(_)) {
+            return Ok(Self::default());
+        }
+
+        let login = match client.get("/hoist/v1/queue/caller").read().await {
+            Ok(account) => Login::Remote(account),
+            // An older daemon does not know the route, and refuses unknown ones to users without root.
+            Err(error) if matches!(error.status(), Some(403 | 404)) => Login::Unknown,
+            Err(error) => return Err(error),
+        };
+        Ok(Self { login, ..Self::default() })
+    }
+
+    /// Returns the caller's ids and home on the daemon's machine, if they are known.
+    pub fn account(&self) -> Option<RunAs> {
+        match &self.login {
+            Login::Local => {
+                let CallerIdentity { uid, gid, groups } = self.caller();
+                let home = self.var("HOME").filter(|home| home.starts_with('/'));
+                Some(RunAs { uid, gid, groups, home, ..RunAs::default() })
+            }
+            Login::Remote(account) => Some(account.clone()),
+            Login::Unknown => None,
+        }
+    }
+
+    /// Returns whether the variables of this process, such as `PATH`, describe the daemon's machine.
+    pub fn is_local(&self) -> bool {
+        matches!(self.login, Login::Local)
+    }
+
     /// Returns an environment for tests, with these variables and this directory.
     pub fn for_test(env: &[(&str, &str)], directory: &str) -> Self {
         let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Self { env: Some(env), directory: Some(directory.into()), person: None }
+        Self { env: Some(env), directory: Some(directory.into()), ..Self::default() }
     }
 
     /// Sets the user, for tests.
@@ -60,6 +114,10 @@ impl CallerEnvironment {
 
     /// Returns the calling user, as the daemon sees it on its socket.
     pub fn caller(&self) -> CallerIdentity {
+        if let Login::Remote(RunAs { uid, gid, groups, .. }) = &self.login {
+            return CallerIdentity { uid: *uid, gid: *gid, groups: groups.clone() };
+        }
+
         self.person.clone().unwrap_or_else(|| {
             let gid = rustix::process::getgid().as_raw();
             let groups = rustix::process::getgroups().unwrap_or_default();

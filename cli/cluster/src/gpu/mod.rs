@@ -2,7 +2,7 @@
 
 mod check;
 mod ls;
-mod probe;
+pub mod probe;
 mod top;
 
 use hoist_args::gpu::{GpuCommand, GpuFilterArgs};
@@ -11,8 +11,6 @@ use hoist_docker::dto::device::{DeviceListEntry, DeviceListResponse};
 
 use super::device::aside::change;
 use crate::node;
-
-pub use probe::run_probe_if_invoked;
 
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, command: GpuCommand) -> CommandResult {

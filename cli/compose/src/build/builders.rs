@@ -10,7 +10,7 @@ use hoist_args::{
     build::{BuilderChoice, BuildxInspectArgs, BuildxLsArgs, BuildxUseArgs},
     builders::{BuildxRmArgs, BuildxStopArgs},
 };
-use hoist_build::{CacheEntry, Platform};
+use hoist_build_base::CacheEntry;
 use hoist_cli_base::{
     CommandResult, Context, Exit,
     failure::Failure,
@@ -92,30 +92,40 @@ fn driver_of(builder: &NamedBuilder) -> &'static str {
     if builder.name == DEFAULT_BUILDER { DEFAULT_DRIVER } else { CREATED_DRIVER }
 }
 
-fn platforms_of(builder: &NamedBuilder) -> Vec<String> {
+fn platforms_of(cx: &Context, builder: &NamedBuilder) -> Vec<String> {
     let mut platforms = builder.platforms.clone();
-    let native = Platform::host().to_string();
+    let native = cx.client.platform().to_string();
     if !platforms.contains(&native) {
         platforms.push(native);
     }
     platforms
 }
 
+/// Asks for the daemon's platform, for a command that also works without the daemon.
+pub(super) async fn learn_platform_or_warn(cx: &Context) {
+    if let Err(error) = cx.client.learn_platform().await {
+        cx.printer.warn(format!("assuming that the daemon's platform is {}: {error}", cx.client.platform()));
+    }
+}
+
 /// Lists the builders.
-pub fn ls(cx: &Context, args: BuildxLsArgs) -> CommandResult {
+#[hoist_toolbox::boxed(local)]
+pub async fn ls(cx: &Context, args: BuildxLsArgs) -> CommandResult {
+    learn_platform_or_warn(cx).await;
+
     // A script may set BUILDX_BUILDER first, and then look here whether it has to create that builder.
     let current = find(cx, args.builder.name.as_deref()).ok().flatten().unwrap_or_else(default_builder);
     let mut builders = store_of(cx).list()?;
     builders.push(default_builder());
 
-    let rows = builders.iter().map(|builder| row(builder, builder.name == current.name)).collect();
+    let rows = builders.iter().map(|builder| row(cx, builder, builder.name == current.name)).collect();
     BUILDER_LIST.print(cx.printer, args.format.format.as_deref(), false, true, rows)?;
     Ok(Exit::OK)
 }
 
-fn row(builder: &NamedBuilder, is_current: bool) -> ListRow {
+fn row(cx: &Context, builder: &NamedBuilder, is_current: bool) -> ListRow {
     let version = concat!("v", env!("CARGO_PKG_VERSION"));
-    let platforms = platforms_of(builder);
+    let platforms = platforms_of(cx, builder);
     let node = ListRow::new()
         .set("Name", builder.node.clone())
         .set("Endpoint", DEFAULT_BUILDER)
@@ -144,6 +154,7 @@ pub async fn inspect(cx: &Context, args: BuildxInspectArgs) -> CommandResult {
     }
     let builder = find(cx, name.as_deref())?.unwrap_or_else(default_builder);
 
+    cx.client.learn_platform().await?;
     let entries: Vec<CacheEntry> = cx.client.get("/hoist/v1/build/cache").read().await?;
     let size: u64 = entries.iter().map(|entry| entry.size).sum();
 
@@ -155,7 +166,7 @@ pub async fn inspect(cx: &Context, args: BuildxInspectArgs) -> CommandResult {
         format!("Endpoint:  {DEFAULT_BUILDER}"),
         format!("Status:    {}", builder.status.as_str()),
         format!("Version:   {}", env!("CARGO_PKG_VERSION")),
-        format!("Platforms: {}", platforms_of(&builder).join(", ")),
+        format!("Platforms: {}", platforms_of(cx, &builder).join(", ")),
         format!("Cache:     {} in {} entries", unit::format_bytes(size), entries.len()),
     ];
     cx.printer.text(lines.join("\n") + "\n")?;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_build::{
+use hoist_build_base::{
     context::{ContextManifest, walk, write_files},
     dockerfile::{IgnoreFile, MAX_FILE_BYTES, check_size, ignore_file_names},
 };
@@ -208,7 +208,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut BuildView)
         .iter()
         .filter_map(|index| manifest.entries.get(*index as usize))
         .map(|entry| match entry.kind {
-            hoist_build::context::EntryKind::File { size, .. } => size,
+            hoist_build_base::context::EntryKind::File { size, .. } => size,
             _ => 0,
         })
         .sum();
@@ -235,7 +235,8 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut BuildView)
     // A local error is the cause of the daemon's error, so it is reported first.
     match work.await.map_err(|error| Failure::new(format!("cannot send the context: {error}")))? {
         Err(error)
-            if done.is_err() && !matches!(&error, hoist_build::context::ContextError::Io { action: "send", .. }) =>
+            if done.is_err()
+                && !matches!(&error, hoist_build_base::context::ContextError::Io { action: "send", .. }) =>
         {
             return Err(Failure::from_error(&error));
         }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_build::PushMode;
+use hoist_build_base::PushMode;
 use hoist_cli_base::failure::Failure;
 use hoist_docker::dto::{
     build::RequestedOutput,

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_args::build::{BuildArgs, BuildProgressMode};
-use hoist_build::BuildResult;
+use hoist_build_base::BuildResult;
 use hoist_cli_base::{CommandResult, Context, Exit, client::DaemonHost, failure::Failure};
 use hoist_toolbox::json;
 

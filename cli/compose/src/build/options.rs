@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, env::VarError};
 
 use base64::Engine as _;
 use hoist_args::build::BuildArgs;
-use hoist_build::{Attestations, CacheLocation, ProvenanceOptions, dockerfile::describe::DescribeRequest};
+use hoist_build_base::{Attestations, CacheLocation, ProvenanceOptions, dockerfile::describe::DescribeRequest};
 use hoist_cli_base::failure::Failure;
 use hoist_docker::dto::build::BuildRequestBody;
 use hoist_proto::{

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::TryStreamExt;
-use hoist_build::CacheLocation;
+use hoist_build_base::CacheLocation;
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_cli_engine::container::archive;
 use hoist_docker::dto::build::RequestedOutput;

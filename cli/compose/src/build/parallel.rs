@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_args::build::BuildProgressMode;
-use hoist_build::BuildResult;
+use hoist_build_base::BuildResult;
 use hoist_cli_base::{Context, failure::Failure};
 
 use super::{BuildJob, perform, prepare, view::MultiBuildView};

@@ -6,7 +6,7 @@ use std::{
 };
 
 use hoist_args::build::BuildProgressMode;
-use hoist_build::{BuildEvent, StepId};
+use hoist_build_base::{BuildEvent, StepId};
 use hoist_cli_base::{escape, printer::Printer, progress::TerminalCanvas};
 use hoist_proto::unit;
 use indexmap::IndexMap;
@@ -320,7 +320,7 @@ fn clip(text: &str, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hoist_build::{StepInfo, StepOutputStream};
+    use hoist_build_base::{StepInfo, StepOutputStream};
 
     use super::*;
 

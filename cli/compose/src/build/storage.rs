@@ -1,7 +1,7 @@
 //! The build cache: `hoist builder prune`, `hoist buildx du|prune`.
 
 use hoist_args::build::{BuilderPruneArgs, BuildxDuArgs};
-use hoist_build::CacheEntry;
+use hoist_build_base::CacheEntry;
 use hoist_cli_base::{
     CommandResult, Context, Exit,
     failure::Failure,

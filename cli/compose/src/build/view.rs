@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_args::build::BuildProgressMode;
-use hoist_build::{
+use hoist_build_base::{
     BuildEvent,
     dockerfile::{Span, check::CheckWarning, describe::DockerfileDescription},
 };
@@ -234,7 +234,7 @@ impl BuildView {
 
 #[cfg(test)]
 mod tests {
-    use hoist_build::dockerfile::SourcePos;
+    use hoist_build_base::dockerfile::SourcePos;
 
     use super::*;
 

@@ -10,7 +10,7 @@ use hoist_cli_base::{
     },
 };
 use hoist_compose::model::{Mount, MountKind, Project, Service};
-use hoist_toolbox::ids::KEEP_GROUPS;
+use hoist_proto::spec::KEEP_GROUPS;
 use serde_json::Value;
 
 const AS_ME_KEY: &str = "x-hoist-as-me";

@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use hoist_build::{GitAccess, GitSource};
+use hoist_build_base::{GitAccess, GitSource};
 use hoist_cli_base::failure::Failure;
 use hoist_compose::{DiskFiles, FileAccess};
 

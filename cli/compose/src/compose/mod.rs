@@ -43,7 +43,7 @@ mod up;
 mod volumes;
 mod watch;
 
-use hoist_cli_base::{CommandResult, Context, Exit, client::Client, failure::Failure, progress::Mode};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure, progress::Mode};
 
 use self::args::{AnsiMode, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
 
@@ -83,6 +83,7 @@ async fn with_style(
 #[hoist_toolbox::boxed(local)]
 pub async fn up(context: &Context, command: UpCommand) -> CommandResult {
     with_style(context, &command.project, async |context| {
+        context.client.learn_platform().await?;
         let project = select_project(context, &command.project).await;
         up::run(context, &project, &command.up).await
     })
@@ -103,6 +104,7 @@ pub async fn down(context: &Context, command: DownCommand) -> CommandResult {
 #[hoist_toolbox::boxed(local)]
 pub async fn watch(context: &Context, command: WatchCommand) -> CommandResult {
     with_style(context, &command.project, async |context| {
+        context.client.learn_platform().await?;
         let project = select_project(context, &command.project).await;
         watch::run(context, &project, &command.watch).await
     })
@@ -116,6 +118,16 @@ pub async fn run(context: &Context, mut args: ComposeArgs) -> CommandResult {
     with_style(context, &args.project, async |context| dispatch(context, &args).await).await
 }
 
+/// Returns whether a command pulls or builds images, or creates containers of them.
+fn chooses_images(command: &ComposeCommand) -> bool {
+    use ComposeCommand as C;
+    match command {
+        C::Build(build) => !build.print,
+        C::Create(_) | C::Pull(_) | C::Run(_) | C::Scale(_) | C::Up(_) | C::Watch(_) => true,
+        _ => false,
+    }
+}
+
 async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
     let Some(command) = &args.command else {
         return match args.version {
@@ -125,6 +137,9 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
     };
 
     warn_about_obsolete_flags(context, command);
+    if chooses_images(command) {
+        context.client.learn_platform().await?;
+    }
 
     let project = &match command {
         ComposeCommand::Ls(_) | ComposeCommand::Version(_) => args.project.clone(),
@@ -133,8 +148,7 @@ async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
         }
         // Printing the files must not start a daemon.
         ComposeCommand::Config(_) if context.client.autostart().is_some() => {
-            let mut passive = context.clone();
-            passive.client = Client::new(context.client.host().clone(), None);
+            let passive = Context { client: context.client.without_autostart(), ..context.clone() };
             select_project(&passive, &args.project).await
         }
         _ => select_project(context, &args.project).await,

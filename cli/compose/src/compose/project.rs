@@ -7,7 +7,7 @@ use hoist_compose::{
     ConfigFile, LoadOptions, ServiceErrorPolicy,
     model::{Project, hoist_keys},
 };
-use hoist_image::Platform;
+use hoist_oci::Platform;
 use hoist_proto::{
     label::PRE_START_OF,
     spec::{FileDependencies, ProjectDetail, ServiceSpec},
@@ -52,7 +52,7 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
     }
     project.record_docker_hashes();
     fill_proxies(&mut project, &context.proxies);
-    fill_platform(&mut project);
+    fill_platform(&mut project, &context.client.platform());
     hoist_convert::keep_files_executable(&mut project);
     as_me::apply(context, &mut project, &CallerEnvironment::from_process())?;
     Ok(if args.all_resources { project } else { project.without_unused_resources() })
@@ -75,12 +75,11 @@ fn fill_proxies(project: &mut Project, proxies: &[(String, String)]) {
     }
 }
 
-/// Applies `DOCKER_DEFAULT_PLATFORM` to the services that set no platform. This machine's own platform is left unset,
+/// Applies `DOCKER_DEFAULT_PLATFORM` to the services that set no platform. The daemon's own platform is left unset,
 /// because only then do all nodes of a cluster get the very same image.
-fn fill_platform(project: &mut Project) {
-    let is_foreign = |text: &&String| {
-        text.parse().is_ok_and(|platform: Platform| platform.architecture != Platform::host().architecture)
-    };
+fn fill_platform(project: &mut Project, of_daemon: &Platform) {
+    let is_foreign =
+        |text: &&String| text.parse().is_ok_and(|platform: Platform| platform.architecture != of_daemon.architecture);
     if let Some(platform) = project.environment.get("DOCKER_DEFAULT_PLATFORM").filter(is_foreign) {
         for service in project.services.values_mut() {
             service.platform.get_or_insert_with(|| platform.clone());

@@ -6,7 +6,8 @@ use hoist_args::compose::{OciVersion, PublishArgs};
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_cli_engine::{manifest::name, prompt};
 use hoist_compose::{LoadOptions, load_model_with, model::Project};
-use hoist_image::{Descriptor, Digest, Error, Reference, media_type};
+use hoist_oci::{Descriptor, Digest, media_type};
+use hoist_registry::{Error, Reference};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

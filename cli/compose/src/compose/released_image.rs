@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_cli_base::{Context, client::path_segment, credentials};
 use hoist_compose::model::{Build, Project, Service};
-use hoist_image::Reference;
+use hoist_registry::Reference;
 
 use super::{args::PullChoice, identity};
 use crate::build::ContextLocation;

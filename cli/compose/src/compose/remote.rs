@@ -4,7 +4,8 @@ use std::path::{Component, Path, PathBuf};
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_cli_engine::manifest::{self, credentials, name};
-use hoist_image::{AnyManifest, Descriptor, ImageStoreOptions, Reference, RemoteRegistryClient};
+use hoist_oci::{AnyManifest, Descriptor};
+use hoist_registry::{Reference, RegistryOptions, RemoteRegistryClient};
 use hoist_toolbox::hex;
 use hoist_toolbox::json;
 use serde::Deserialize;
@@ -34,9 +35,9 @@ struct ManifestTypeFields {
 }
 
 /// Converts an error of a registry. Compose has its own flag for insecure registries, which the hint names.
-pub(super) fn failed(error: &hoist_image::Error) -> Failure {
+pub(super) fn failed(error: &hoist_registry::Error) -> Failure {
     match error {
-        hoist_image::Error::Unreachable { .. } => Failure::from_error(error)
+        hoist_registry::Error::Unreachable { .. } => Failure::from_error(error)
             .hint("use --insecure-registry if the registry has only plain HTTP or an untrusted certificate"),
         _ => manifest::failed(error),
     }
@@ -50,7 +51,7 @@ pub fn fetch(context: &Context, args: &ProjectArgs, text: &str) -> Result<PathBu
     let reference = name(text)?;
     let auth = credentials(context, &reference)?;
     let options =
-        ImageStoreOptions { insecure_registries: args.insecure_registries.clone(), ..ImageStoreOptions::default() };
+        RegistryOptions { insecure_registries: args.insecure_registries.clone(), ..RegistryOptions::default() };
     let kept = cache()?;
     let work = async {
         let remote = RemoteRegistryClient::new(options);
@@ -135,7 +136,7 @@ mod tests {
     #[test]
     fn blob_file_names_cannot_escape_the_directory() {
         let name = |text: &str| {
-            let mut layer = Descriptor::new(ENV_FILE.0, hoist_image::Digest::of(b""), 0);
+            let mut layer = Descriptor::new(ENV_FILE.0, hoist_oci::Digest::of(b""), 0);
             layer.annotations.insert(ENV_FILE.1.to_owned(), text.to_owned());
             file_name(&layer, ENV_FILE.1).is_ok()
         };

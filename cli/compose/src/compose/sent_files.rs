@@ -18,7 +18,7 @@ use hoist_cli_engine::container::archive::{PackSource, pack};
 use hoist_compose::model::{MountKind, Project, Service, hoist_keys};
 use hoist_convert::own_paths;
 use hoist_proto::spec::{PathState, SentFiles};
-use rustix::fs::{FileType, Mode as FileMode};
+use rustix::fs::{FileType, Mode as FileMode, RawMode};
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
@@ -170,8 +170,8 @@ fn image_name(path: &Path) -> Result<String, Unsendable> {
 fn significant_owner(mode: u32, uid: u32, gid: u32) -> (u32, u32) {
     // The mount is read-only, so the permissions to write do not count.
     let [user, group, others] = [6, 3, 0].map(|shift| (mode >> shift) & 0o5);
-    let is_file = FileType::from_raw_mode(mode) == FileType::RegularFile;
-    let runs_with = |bit| is_file && FileMode::from_raw_mode(mode).contains(bit);
+    let is_file = FileType::from_raw_mode(mode as RawMode) == FileType::RegularFile;
+    let runs_with = |bit| is_file && FileMode::from_raw_mode(mode as RawMode).contains(bit);
 
     let user_matters = user != group || user != others || runs_with(FileMode::SUID);
     let group_matters = group != others || runs_with(FileMode::SGID);

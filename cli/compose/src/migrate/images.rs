@@ -17,7 +17,8 @@ use hoist_cli_base::{
     progress::{ProgressBoard, ProgressStatus},
 };
 use hoist_docker::dto::image::{ImageInspectResponse, ImageListEntry, ProgressMessage};
-use hoist_image::{Platform, Reference};
+use hoist_oci::Platform;
+use hoist_registry::Reference;
 use http_body_util::BodyExt;
 
 use super::{

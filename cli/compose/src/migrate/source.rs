@@ -33,7 +33,7 @@ pub struct SourceEngine {
 
 impl SourceEngine {
     fn at(name: &'static str, socket: PathBuf) -> Self {
-        Self { name, client: Client::new(DaemonHost::Unix(socket.clone()), None), socket }
+        Self { name, client: Client::new(DaemonHost::Unix(socket.clone())), socket }
     }
 
     /// Returns the engines whose sockets exist at the usual places, without connecting to them.

@@ -13,7 +13,8 @@ use std::{
 use bytes::{Buf, Bytes};
 use fs_err::os::unix::fs::OpenOptionsExt;
 use hoist_cli_base::failure::Failure;
-use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
+use nix::sys::stat::{Mode, SFlag, dev_t, mknod, mode_t};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use tokio::sync::mpsc;
 
 /// The files to pack.
@@ -152,8 +153,8 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
             continue;
         }
         if kind.is_char_device() || kind.is_block_device() {
-            header.set_device_major(rustix::fs::major(meta.rdev()))?;
-            header.set_device_minor(rustix::fs::minor(meta.rdev()))?;
+            header.set_device_major(rustix::fs::major(meta.rdev() as dev_t))?;
+            header.set_device_minor(rustix::fs::minor(meta.rdev() as dev_t))?;
         }
         // A directory that only receives contents keeps its own owner and mode.
         if !name.as_os_str().is_empty() {
@@ -332,25 +333,26 @@ fn restore_attributes(path: &Path, header: &tar::Header, owners: bool) -> io::Re
 }
 
 /// Returns the type of a special file.
-fn special(kind: tar::EntryType) -> Option<FileType> {
+fn special(kind: tar::EntryType) -> Option<SFlag> {
     match kind {
-        tar::EntryType::Fifo => Some(FileType::Fifo),
-        tar::EntryType::Char => Some(FileType::CharacterDevice),
-        tar::EntryType::Block => Some(FileType::BlockDevice),
+        tar::EntryType::Fifo => Some(SFlag::S_IFIFO),
+        tar::EntryType::Char => Some(SFlag::S_IFCHR),
+        tar::EntryType::Block => Some(SFlag::S_IFBLK),
         _ => None,
     }
 }
 
-fn make_node(place: &Path, kind: FileType, header: &tar::Header) -> Result<(), Failure> {
+fn make_node(place: &Path, kind: SFlag, header: &tar::Header) -> Result<(), Failure> {
     let _ = fs_err::remove_file(place);
     let number = |part: Option<u32>| part.unwrap_or(0);
     let device = match kind {
         // These fields may be empty for a pipe.
-        FileType::Fifo => 0,
+        SFlag::S_IFIFO => 0,
         _ => rustix::fs::makedev(number(header.device_major()?), number(header.device_minor()?)),
     };
-    let mode = Mode::from_raw_mode(header.mode()? & 0o7777);
-    rustix::fs::mknodat(CWD, place, kind, mode, device)
+    let mode = Mode::from_bits_truncate((header.mode()? & 0o7777) as mode_t);
+    mknod(place, kind, mode, device)
+        .map_err(io::Error::from)
         .map_err(|error| Failure::new(format!("cannot create the special file {}: {error}", place.display())))
 }
 
@@ -464,7 +466,7 @@ mod tests {
         let deep = from.join(vec!["d"; 1000].join("/"));
         fs_err::create_dir_all(&deep).unwrap();
         fs_err::write(from.join("z"), "last").unwrap();
-        rustix::fs::mknodat(CWD, from.join("pipe"), FileType::Fifo, Mode::from_raw_mode(0o600), 0).unwrap();
+        mknod(&from.join("pipe"), SFlag::S_IFIFO, Mode::S_IRUSR | Mode::S_IWUSR, 0).unwrap();
         let _socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
         let mut builder = tar::Builder::new(Vec::new());
         assert_eq!(append(&mut builder, &from, Path::new("top"), false).unwrap(), [from.join("socket")]);

@@ -17,7 +17,7 @@ use hoist_cli_base::{
 };
 use hoist_docker::dto::config::Config;
 use hoist_docker::dto::container::ContainerCreateResponse;
-use hoist_toolbox::ids::KEEP_GROUPS;
+use hoist_proto::spec::KEEP_GROUPS;
 
 use self::api_socket::Logins;
 use crate::{

@@ -3,7 +3,7 @@
 use hoist_args::create::PullMode;
 use hoist_cli_base::{
     Context,
-    client::{Autostart, Client, DaemonHost, incoming_body, path_segment},
+    client::{Autostart, Client, incoming_body, path_segment},
     failure::Failure,
     spec::CallerEnvironment,
 };
@@ -74,16 +74,14 @@ async fn has(client: &Client, image: &str) -> bool {
 }
 
 /// Copies an image from the user's usual data root to a job's daemon that has a temporary one.
-async fn borrow(cx: &Context, own: &Autostart, image: &str) -> Result<(), Failure> {
+async fn borrow(cx: &Context, own: &dyn Autostart, image: &str) -> Result<(), Failure> {
     let mut copied = Ok(());
     // The other daemon may exit with its job at any moment.
     for _ in 0..3 {
         if has(&cx.client, image).await {
             return Ok(());
         }
-        let Some((usual, _turn)) = own.with_user_images() else { return Ok(()) };
-        let other =
-            Client::new(DaemonHost::from_run_root(&usual.run_root), Some(usual).filter(Autostart::belongs_to_job));
+        let Some((other, _turn)) = own.with_user_images() else { return Ok(()) };
         if has(&cx.client, image).await {
             return Ok(());
         }

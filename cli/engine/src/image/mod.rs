@@ -15,7 +15,7 @@ pub mod tag;
 mod tree;
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
-use hoist_image::Platform;
+use hoist_oci::Platform;
 
 /// Returns the path `/images/NAME/WHAT`.
 pub fn path(name: &str, what: &str) -> String {
@@ -27,7 +27,7 @@ pub fn path(name: &str, what: &str) -> String {
 /// # Errors
 /// Returns an error if the text is not a valid platform.
 pub fn platform_json(text: &str) -> Result<String, Failure> {
-    let platform: Platform = text.parse().map_err(|error: hoist_image::PlatformError| Failure::from_error(&error))?;
+    let platform: Platform = text.parse().map_err(|error: hoist_oci::PlatformError| Failure::from_error(&error))?;
     Ok(serde_json::to_string(&platform)?)
 }
 

@@ -22,7 +22,7 @@ pub fn split(image: &str) -> (&str, &str) {
 /// Returns an error if the name is invalid.
 pub fn split_new_name(image: &str) -> Result<(&str, &str), Failure> {
     let wrong = |why: String| Failure::new(format!("invalid image name {image:?}: {why}"));
-    let parsed = hoist_image::Reference::parse(image).map_err(|error| wrong(error.to_string()))?;
+    let parsed = hoist_registry::Reference::parse(image).map_err(|error| wrong(error.to_string()))?;
     match parsed.digest() {
         Some(_) => Err(wrong("a new name cannot contain a digest".to_owned())),
         None => Ok(split(image)),

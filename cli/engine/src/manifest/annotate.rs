@@ -2,7 +2,7 @@
 
 use hoist_args::manifest::AnnotateArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
-use hoist_image::Platform;
+use hoist_oci::Platform;
 
 use super::{ManifestListStore, name};
 

@@ -2,7 +2,7 @@
 
 use hoist_args::manifest::InspectArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
-use hoist_image::AnyManifest;
+use hoist_oci::AnyManifest;
 use hoist_toolbox::json;
 use serde_json::Value;
 

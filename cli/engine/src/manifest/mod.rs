@@ -13,7 +13,8 @@ use hoist_cli_base::{
     credentials::{for_registry, registry_of},
     failure::Failure,
 };
-use hoist_image::{ImageStoreOptions, Reference, RegistryCredentials, RemoteRegistryClient};
+use hoist_proto::spec::RegistryCredentials;
+use hoist_registry::{Reference, RegistryOptions, RemoteRegistryClient};
 
 pub use store::indented;
 use store::{ManifestListStore, StoredManifest};
@@ -55,7 +56,7 @@ fn registry(
     insecure: bool,
 ) -> Result<(RemoteRegistryClient, Option<RegistryCredentials>), Failure> {
     let auth = credentials(cx, name)?;
-    let mut options = ImageStoreOptions::default();
+    let mut options = RegistryOptions::default();
     if insecure {
         options.insecure_registries.push(name.domain().to_owned());
     }
@@ -63,13 +64,13 @@ fn registry(
 }
 
 /// Converts an error of a registry. If it is unreachable, a hint mentions `--insecure`.
-pub fn failed(error: &hoist_image::Error) -> Failure {
+pub fn failed(error: &hoist_registry::Error) -> Failure {
     let failure = Failure::from_error(error);
     match error {
-        hoist_image::Error::Unreachable { .. } => {
+        hoist_registry::Error::Unreachable { .. } => {
             failure.hint("use --insecure if the registry has only plain HTTP or an untrusted certificate")
         }
-        hoist_image::Error::Unauthorized { .. } => failure.hint("log in with: hoist login REGISTRY"),
+        hoist_registry::Error::Unauthorized { .. } => failure.hint("log in with: hoist login REGISTRY"),
         _ => failure,
     }
 }
@@ -89,8 +90,8 @@ async fn image(
     let (remote, auth) = registry(cx, name, insecure)?;
     let found = remote.manifest(name, auth).await.map_err(|err| failed(&err))?;
     match found.content {
-        hoist_image::AnyManifest::Image(_) => StoredManifest::new(name, found),
-        hoist_image::AnyManifest::Index(_) => Err(Failure::new(format!("{name} is a manifest list"))
+        hoist_oci::AnyManifest::Image(_) => StoredManifest::new(name, found),
+        hoist_oci::AnyManifest::Index(_) => Err(Failure::new(format!("{name} is a manifest list"))
             .hint("use its images by digest; list them with \"hoist manifest inspect\"")),
     }
 }

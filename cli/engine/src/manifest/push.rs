@@ -2,7 +2,7 @@
 
 use hoist_args::manifest::PushArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
-use hoist_image::Reference;
+use hoist_registry::Reference;
 
 use super::{ManifestListStore, StoredManifest, failed, name, registry, store::indented, store::index};
 

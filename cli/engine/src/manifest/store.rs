@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_cli_base::failure::Failure;
-use hoist_image::{AnyManifest, Descriptor, Index, Manifest, Reference, RemoteManifest, media_type};
+use hoist_oci::{AnyManifest, Descriptor, Index, Manifest, media_type};
+use hoist_registry::{Reference, RemoteManifest};
 use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
@@ -58,7 +59,7 @@ impl StoredManifest {
                 .hint("delete the manifest list and create it again")
         };
         let bytes = STANDARD.decode(&self.raw).map_err(|_| damaged())?;
-        if hoist_image::Digest::of(&bytes) == self.descriptor.digest { Ok(bytes) } else { Err(damaged()) }
+        if hoist_oci::Digest::of(&bytes) == self.descriptor.digest { Ok(bytes) } else { Err(damaged()) }
     }
 
     /// Returns the parsed manifest.

@@ -75,7 +75,7 @@ impl NewCluster {
         }
 
         // This also shows that the context works.
-        let client = Client::new(DaemonHost::Ssh(address), None);
+        let client = Client::new(DaemonHost::Ssh(address));
         let cluster = Cluster::open(&Context { client, name: self.context.clone(), ..cx.clone() }).await?;
         let id = cluster.own_node().to_owned();
         join::record(&cluster, &id, &candidate.address, options, false).await?;

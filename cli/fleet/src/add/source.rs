@@ -36,7 +36,7 @@ impl ReleaseSource {
                 Err(error) => cx.printer.warn(format!("cannot look for the manager's stored release: {error}")),
             }
         }
-        Ok(own::manifest().map_or(Self::None, Self::OwnBinary))
+        Ok(own::manifest(cx.edition).map_or(Self::None, Self::OwnBinary))
     }
 
     pub(super) fn manifest(&self) -> Option<&Manifest> {

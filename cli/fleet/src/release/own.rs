@@ -6,6 +6,7 @@ use std::{
 };
 
 use flate2::{Compression, write::GzEncoder};
+use hoist_cli_base::edition::Edition;
 use hoist_proto::protocol::Protocol;
 
 use super::{FileKind, Manifest, Release, ReleaseError, ReleaseFile, digest, manifest::ProtocolRange};
@@ -24,11 +25,11 @@ const INSTALLER_FILES: [(&str, u32, &str); 5] = [
 
 /// Returns the manifest of the release before it is made, so without a digest. There is none if the binary cannot be a
 /// node's.
-pub(crate) fn manifest() -> Option<Manifest> {
+pub(crate) fn manifest(edition: Edition) -> Option<Manifest> {
     let architecture = std::env::consts::ARCH;
     let name = format!("hoist-{VERSION}-linux-{architecture}.tar.gz");
 
-    cfg!(target_os = "linux").then(|| Manifest {
+    matches!(edition, Edition::Full(_)).then(|| Manifest {
         version: VERSION.to_owned(),
         date: None,
         protocol: Some(ProtocolRange { oldest: Protocol::OLDEST.number(), newest: Protocol::NEWEST.number() }),

@@ -129,7 +129,7 @@ pub fn prepare(
         env.extend(shell::variables(slurm.propagate.as_deref(), &flags.resources.ulimit));
     }
     if slurm.mounts_home
-        && let Some(home) = place.around.var("HOME")
+        && let Some(home) = place.around.account().and_then(|account| account.home).or_else(|| place.around.var("HOME"))
     {
         add_host_mount(&mut mounts, Path::new(&home));
         env.push(format!("HOME={home}"));
@@ -183,7 +183,7 @@ fn keep_shell_functions(text: Vec<u8>, place: &SubmitContext<'_>) -> Vec<u8> {
 
 fn submitter(slurm: &SbatchOptions, place: &SubmitContext<'_>) -> RunAs {
     let person = place.around.caller();
-    let home = place.around.var("HOME").filter(|home| home.starts_with('/') && place.is_local && !slurm.without_home);
+    let home = place.around.account().and_then(|account| account.home).filter(|_| !slurm.without_home);
     RunAs { uid: person.uid, gid: person.gid, groups: person.groups, home, ..RunAs::default() }
 }
 

@@ -88,7 +88,7 @@ pub async fn step(cx: &Context, name: &str, options: &SbatchOptions, command: &[
         workdir: None,
         words: vec![name.to_owned()],
     };
-    let around = CallerEnvironment::from_process();
+    let around = CallerEnvironment::for_daemon(&cx.client).await?;
     let dir = options.chdir.as_ref().map(|dir| around.absolute(Path::new(dir)).display().to_string());
     match helper {
         Some(helper) => {

@@ -55,6 +55,7 @@ pub struct ExportedVariables {
 pub fn shell_variables(around: &CallerEnvironment, on_node: bool) -> ExportedVariables {
     let begins = |name: &str, prefixes: &[&str]| prefixes.iter().any(|begin| name.starts_with(begin));
     let limit = if on_node { MAX_EXPORTED_BYTES_ON_NODE } else { MAX_EXPORTED_BYTES };
+    let has_same_files = on_node && around.is_local();
     let is_in_job = around.var("HOIST_JOB_ID").is_some();
     let mut exported = ExportedVariables::default();
     for (name, value) in around.all() {
@@ -62,7 +63,7 @@ pub fn shell_variables(around: &CallerEnvironment, on_node: bool) -> ExportedVar
         let is_of_host = !is_name || HOST_VARIABLES.contains(&name.as_str()) || begins(&name, HOST_VARIABLE_PREFIXES);
         let is_of_process =
             PROCESS_VARIABLES.contains(&name.as_str()) || is_in_job && RANK_VARIABLES.contains(&name.as_str());
-        if is_of_process || begins(&name, JOB_VARIABLE_PREFIXES) || is_of_host && !on_node {
+        if is_of_process || begins(&name, JOB_VARIABLE_PREFIXES) || is_of_host && !has_same_files {
             continue;
         }
         if exported.text.len() + name.len() + value.len() < limit {

@@ -98,7 +98,7 @@ pub async fn resolve_script(
     }
     let on_node = image == JobBatch::NODE_FILES_IMAGE;
     let place = SubmitContext {
-        around: &CallerEnvironment::from_process(),
+        around: &CallerEnvironment::for_daemon(&cx.client).await?,
         is_local: matches!(cx.client.host(), DaemonHost::Unix(_)),
         always_writes: is_sbatch,
         on_node,

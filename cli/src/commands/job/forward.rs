@@ -40,10 +40,10 @@ impl PortForward {
 }
 
 /// Starts to listen. Called before the job is submitted, so that a port in use is reported immediately.
-pub async fn listen(forwards: &[PortForward]) -> Result<Vec<(PortListener, u16)>, Failure> {
+pub async fn listen(cx: &Context, forwards: &[PortForward]) -> Result<Vec<(PortListener, u16)>, Failure> {
     let mut listeners = Vec::new();
     for PortForward { here, there } in forwards {
-        listeners.push((PortListener::bind(*here).await?, *there));
+        listeners.push((PortListener::bind(cx.edition, *here).await?, *there));
     }
     Ok(listeners)
 }
@@ -87,7 +87,7 @@ pub async fn run(cx: &Context, args: ForwardArgs) -> CommandResult {
     let container = task
         .and_then(|task| task.status.container_id.clone())
         .ok_or_else(|| Failure::new(format!("task {} of job {} is not running", args.rank, args.job)))?;
-    let _serving = serve(cx, listen(&forwards).await?, &container)?;
+    let _serving = serve(cx, listen(cx, &forwards).await?, &container)?;
     tokio::select! {
         ended = cx.client.post(format!("{}/wait", super::path(&args.job))).done() => ended?,
         _ = tokio::signal::ctrl_c() => {}

@@ -2,19 +2,19 @@
 //!
 //! The image gets a name that only this user's jobs can use. It is sent once, and found again by its digest.
 
-use std::path::Path;
+use std::{
+    io::Read,
+    path::{Path, PathBuf},
+};
 
-use hoist_apptainer::for_jobs;
+use hoist_cli_base::edition::Edition;
 use hoist_cli_engine::container::archive::{PackSource, pack};
 use hoist_docker::dto::image::ImageInspectResponse;
-use hoist_toolbox::instance::DEFAULT_DATA_ROOT;
+use hoist_oci::{Algorithm, DigestHasher};
 
 use crate::{
     Context,
-    client::{
-        Autostart, Client, DaemonHost, DaemonRequest, UNIT_RUN_ROOT, file_body, incoming_body, path_segment,
-        reader_body,
-    },
+    client::{Client, DaemonRequest, file_body, incoming_body, path_segment, reader_body},
     failure::Failure,
 };
 
@@ -22,6 +22,10 @@ const IMAGES_PATH: &str = "/hoist/v1/queue/images";
 const TAR_TYPE: &str = "application/x-tar";
 const ARCHIVE_PREFIXES: [&str; 2] = ["docker-archive:", "oci-archive:"];
 const IMAGE_FILE_ENDINGS: [&str; 7] = [".sif", ".simg", ".sqsh", ".tar", ".tar.gz", ".tar.zst", ".tgz"];
+/// In a `.sif` file, this follows the line that runs it.
+const SIF_MAGIC: &[u8] = b"SIF_MAGIC";
+const SIF_MAGIC_OFFSET: usize = 32;
+const SQUASHFS_MAGIC: &[u8] = b"hsqs";
 /// Runs a command with the variables that the scripts of a `.sif` image set.
 const SIF_ENTRYPOINT: &str = r#"for script in /.singularity.d/env/*.sh; do command . "$script"; done; exec "$@""#;
 
@@ -73,12 +77,12 @@ async fn send_file(cx: &Context, path: &Path) -> Result<String, Failure> {
     if !fs_err::metadata(path)?.is_file() {
         return Err(Failure::usage("it is not a file").hint("pack a sandbox with: apptainer build IMAGE.sif DIRECTORY"));
     }
-    let digest = for_jobs::digest(path).map_err(|error| Failure::from_error(&error))?;
+    let digest = file_digest(cx, path)?;
     let key = ImageKey { cx, name: &path.file_name().unwrap_or_default().to_string_lossy(), digest: &digest };
     if let Some(name) = key.find().await? {
         return Ok(name);
     }
-    let Some(root) = for_jobs::unpack(path).map_err(|error| Failure::from_error(&error))? else {
+    let Some(root) = unpack_sif(cx, path)? else {
         let archive = file_body(fs_err::tokio::File::open(path).await?);
         return Ok(key.upload().stream(archive, TAR_TYPE).read().await?);
     };
@@ -90,6 +94,28 @@ async fn send_file(cx: &Context, path: &Path) -> Result<String, Failure> {
     let packed = async { packing.await.map_err(std::io::Error::other)? };
     let (name, _) = tokio::try_join!(async { Ok::<_, Failure>(upload.await?) }, async { Ok(packed.await?) })?;
     Ok(name)
+}
+
+fn file_digest(cx: &Context, path: &Path) -> Result<String, Failure> {
+    if let Edition::Full(machine) = cx.edition {
+        return machine.image_file_digest(path);
+    }
+
+    let mut hasher = DigestHasher::new(Algorithm::Sha256);
+    hasher.update_reader(fs_err::File::open(path)?)?;
+    Ok(hasher.finish().hex().to_owned())
+}
+
+/// Returns the root of an unpacked `.sif` or squashfs file, and `None` for other files.
+fn unpack_sif(cx: &Context, path: &Path) -> Result<Option<PathBuf>, Failure> {
+    let mut start = Vec::new();
+    fs_err::File::open(path)?.take((SIF_MAGIC_OFFSET + SIF_MAGIC.len()) as u64).read_to_end(&mut start)?;
+
+    let is_sif = start.get(SIF_MAGIC_OFFSET..) == Some(SIF_MAGIC) || start.starts_with(SQUASHFS_MAGIC);
+    match cx.edition {
+        Edition::Client if !is_sif => Ok(None),
+        edition => edition.machine("reading a .sif or squashfs file")?.unpack_sif(path),
+    }
 }
 
 /// Returns the Dockerfile instructions that make an unpacked `.sif` file behave as it does under Apptainer.
@@ -126,11 +152,9 @@ async fn send_from_own_daemon(cx: &Context, image: &str) -> Result<Option<String
 
 /// Returns a client of the user's rootless daemon, if they have ever had one and it is not the queue's.
 fn own_daemon(cx: &Context) -> Option<Client> {
-    if rustix::process::geteuid().is_root() || super::job_token().is_some() {
+    let Edition::Full(machine) = cx.edition else { return None };
+    if super::job_token().is_some() {
         return None;
     }
-    let own = Autostart::new(Path::new(DEFAULT_DATA_ROOT), Path::new(UNIT_RUN_ROOT), false);
-    let host = DaemonHost::from_run_root(&own.run_root);
-    let exists = own.run_root != Path::new(UNIT_RUN_ROOT) && own.data_root.join("images").is_dir();
-    (exists && host != *cx.client.host()).then(|| Client::new(host, Some(own)))
+    machine.rootless_daemon().filter(|own| own.host() != cx.client.host())
 }

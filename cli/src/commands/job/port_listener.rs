@@ -1,8 +1,9 @@
 //! A local port that leads into a job or a session. On a login node, everyone can reach it, so it checks who connects.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use hoist_cli_base::edition::{Edition, Machine};
 use hoist_toolbox::blocking;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -10,33 +11,47 @@ use tokio::task::JoinSet;
 
 use crate::failure::Failure;
 
-/// Sockets of IPv6 connect to IPv4 addresses too.
-const SOCKET_TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
-/// The kernel may skip a line of a table while other sockets are being closed.
-const TABLE_READS: usize = 3;
 /// The pause after an error such as a lack of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Who may connect.
+#[derive(Clone, Copy)]
+enum Admitted {
+    /// The user has chosen an address for other machines, whose users cannot be identified.
+    Anyone,
+    OwnUser(&'static dyn Machine),
+}
 
 pub struct PortListener {
     listener: TcpListener,
     address: SocketAddr,
+    admitted: Admitted,
 }
 
 impl PortListener {
-    pub async fn bind(address: SocketAddr) -> Result<Self, Failure> {
+    /// Starts to listen.
+    ///
+    /// # Errors
+    /// Fails if the port is in use. The client cannot tell who connects, so it refuses a port that is only for its user.
+    pub async fn bind(edition: Edition, address: SocketAddr) -> Result<Self, Failure> {
+        let admitted = match address.ip().to_canonical().is_loopback() {
+            true => Admitted::OwnUser(edition.machine("a forwarded port that only you can use")?),
+            false => Admitted::Anyone,
+        };
+
         let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|error| Failure::new(format!("cannot listen on {address}: {error}")))?;
 
-        Ok(Self { address: listener.local_addr()?, listener })
+        Ok(Self { address: listener.local_addr()?, listener, admitted })
     }
 
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns whether the user has chosen an address for other machines, whose users cannot be identified.
+    /// Returns whether anyone who reaches the port can connect.
     pub fn is_public(&self) -> bool {
-        !self.address.ip().to_canonical().is_loopback()
+        matches!(self.admitted, Admitted::Anyone)
     }
 
     /// Joins each permitted connection to a stream from `connect`, or closes it if there is none. Never returns; dropping
@@ -46,7 +61,7 @@ impl PortListener {
         F: Future<Output = Option<S>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let is_public = self.is_public();
+        let admitted = self.admitted;
         let mut connections = JoinSet::new();
         loop {
             let Ok((mut stream, _)) = self.listener.accept().await else {
@@ -57,7 +72,7 @@ impl PortListener {
 
             let connecting = connect();
             connections.spawn(async move {
-                if (is_public || is_own(&stream).await)
+                if admitted.includes(&stream).await
                     && stream.set_nodelay(true).is_ok()
                     && let Some(mut inside) = connecting.await
                 {
@@ -69,61 +84,11 @@ impl PortListener {
     }
 }
 
-/// Returns whether a connection comes from this user, from the one who has run `sudo`, or from root.
-async fn is_own(stream: &TcpStream) -> bool {
-    let (Ok(client), Ok(server)) = (stream.peer_addr(), stream.local_addr()) else { return false };
-    let find = move || {
-        let mut paths = std::iter::repeat_n(SOCKET_TABLES, TABLE_READS).flatten();
-        paths.find_map(|path| socket_owner(&std::fs::read_to_string(path).ok()?, client, server))
-    };
-    let Some(peer) = blocking(find).await else { return false };
+impl Admitted {
+    async fn includes(self, stream: &TcpStream) -> bool {
+        let Self::OwnUser(machine) = self else { return true };
+        let (Ok(client), Ok(server)) = (stream.peer_addr(), stream.local_addr()) else { return false };
 
-    let own = rustix::process::geteuid().as_raw();
-    peer == own || peer == 0 || own == 0 && std::env::var("SUDO_UID").is_ok_and(|uid| uid == peer.to_string())
-}
-
-/// Finds the user of a connected socket in one of the kernel's tables.
-fn socket_owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u32> {
-    let is =
-        |text: &str, address: SocketAddr| parse_address(text) == Some((address.ip().to_canonical(), address.port()));
-
-    table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
-        // A socket that has been closed has no inode, and is listed as root's.
-        [_, from, to, _, _, _, _, uid, _, inode, ..] if inode != "0" && is(from, local) && is(to, remote) => {
-            uid.parse().ok()
-        }
-        _ => None,
-    })
-}
-
-/// Parses `0100007F:1F40`. The address consists of words in the machine's byte order.
-fn parse_address(text: &str) -> Option<(IpAddr, u16)> {
-    let (words, port) = text.split_once(':')?;
-    let word = |index: usize| u32::from_str_radix(words.get(index * 8..index * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
-
-    let address = match words.len() {
-        8 => IpAddr::from(word(0)?),
-        _ => IpAddr::from(<[u8; 16]>::try_from([word(0)?, word(1)?, word(2)?, word(3)?].concat()).ok()?),
-    };
-    Some((address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
-}
-
-#[cfg(all(test, target_endian = "little"))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_open_sockets_with_both_addresses_have_an_owner() {
-        let owner = |listed: &str, inode: u32, ip: &str| {
-            let table = format!("0: {listed}:0001 {listed}:0002 01 0:0 0:0 0 1000 0 {inode} 1");
-            let ip = ip.parse().unwrap();
-            socket_owner(&table, SocketAddr::new(ip, 1), SocketAddr::new(ip, 2))
-        };
-
-        assert_eq!(owner("0100007F", 7, "127.0.0.1"), Some(1000));
-        assert_eq!(owner("0000000000000000FFFF00000100007F", 7, "127.0.0.1"), Some(1000));
-        assert_eq!(owner("00000000000000000000000001000000", 7, "::1"), Some(1000));
-        assert_eq!(owner("000000FD00000000000000000100007F", 7, "127.0.0.1"), None);
-        assert_eq!(owner("0100007F", 0, "127.0.0.1"), None);
+        blocking(move || machine.is_own_connection(client, server)).await
     }
 }

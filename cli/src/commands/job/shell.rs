@@ -27,6 +27,11 @@ pub fn variables(propagate: Option<&str>, ulimits: &[String]) -> [String; 2] {
     let mask = umask(Mode::empty());
     umask(mask);
     let is_inherited = |name: &str| {
+        // Other systems number their limits differently, and their values mean nothing on a node.
+        if !cfg!(target_os = "linux") {
+            return false;
+        }
+
         let is_listed = |list: &str| list.split(',').any(|word| word == "ALL" || word.eq_ignore_ascii_case(name));
         propagate.is_none_or(is_listed) && ulimits.iter().all(|given| given.split('=').next() != Some(name))
     };

@@ -1,6 +1,6 @@
 //! What signals mean to a command that waits for a job or a step.
 
-use std::{future::poll_fn, io, task::Poll};
+use std::{future::poll_fn, io, process::Command, task::Poll};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -43,7 +43,27 @@ impl JobSignals {
 
 /// Returns whether this process was started with SIGHUP ignored. Catching the signal would undo that.
 pub fn is_under_nohup() -> bool {
-    let status = fs_err::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 1)
+    is_hang_up_listed_as_ignored().unwrap_or_else(child_survives_hang_up)
+}
+
+/// Returns `None` without Linux's `/proc`.
+fn is_hang_up_listed_as_ignored() -> Option<bool> {
+    let status = fs_err::read_to_string("/proc/self/status").ok()?;
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok())?;
+    Some(ignored & 1 == 1)
+}
+
+/// A child inherits the signals that its parent ignores.
+fn child_survives_hang_up() -> bool {
+    Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status().is_ok_and(|status| status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_child_tells_what_the_kernel_lists() {
+        assert_eq!(is_hang_up_listed_as_ignored(), Some(child_survives_hang_up()));
+    }
 }

@@ -70,7 +70,7 @@ pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags, streams: O
         return Err(Failure::usage("-i and -t cannot be used for a job with several tasks")
             .hint("once the job runs, attach to one task with: hoist job attach --rank N JOB"));
     }
-    let listeners = forward::listen(&forwards).await?;
+    let listeners = forward::listen(cx, &forwards).await?;
     let streams = streams.unwrap_or(match (tty || stdin, several) {
         (true, _) => JobStreams::Attached { has_input: stdin },
         (false, true) => JobStreams::LogsOfAllTasks,

@@ -1,7 +1,7 @@
 //! `hoist session create`
 
 use hoist_proto::{
-    spec::{JobBatch, RunAs, Session, SessionSpec},
+    spec::{JobBatch, Session, SessionSpec},
     unit,
 };
 
@@ -9,7 +9,6 @@ use super::{HOST_SUFFIX, SESSIONS_PATH};
 use crate::{
     CommandResult, Context, Exit,
     args::{job::SubmitFlags, session::SessionCreateArgs},
-    client::DaemonHost,
     commands::job,
     credentials,
     failure::Failure,
@@ -29,15 +28,15 @@ pub async fn run(cx: &Context, args: SessionCreateArgs) -> CommandResult {
     }
     flags.lifecycle.name = Some(name.clone());
     let mut request = job::resolve(cx, flags).await?.request(cx).await?;
-    let is_local = matches!(cx.client.host(), DaemonHost::Unix(_));
-    if !is_local && request.spec.container.image == JobBatch::NODE_FILES_IMAGE {
+
+    let submitter = CallerEnvironment::for_daemon(&cx.client).await?.account();
+    if submitter.is_none() && request.spec.container.image == JobBatch::NODE_FILES_IMAGE {
         return Err(Failure::usage(
-            "a session on the node's own files can only be created on a machine of the cluster",
+            "a session on the node's own files needs your account there, which this daemon does not tell",
         )
-        .hint("run this command there, with ssh HOST hoist session create …, or name an image"));
+        .hint("upgrade the cluster, run this command there with ssh HOST hoist session create …, or name an image"));
     }
 
-    let submitter = is_local.then(submitter);
     request.spec.session = Some(SessionSpec { idle: (!idle.is_zero()).then_some(idle), submitter });
     let auth = credentials::header_for(cx, &request.spec.container.image)?;
     let sent = cx.client.post(SESSIONS_PATH).header_opt("x-registry-auth", auth).json(&request)?.read().await;
@@ -57,12 +56,6 @@ pub async fn run(cx: &Context, args: SessionCreateArgs) -> CommandResult {
 
 pub(super) fn parse_idle(text: &str) -> Result<std::time::Duration, Failure> {
     unit::parse_duration(text).map_err(|error| Failure::usage(format!("--idle: {error}")))
-}
-
-fn submitter() -> RunAs {
-    let around = CallerEnvironment::from_process();
-    let (person, home) = (around.caller(), around.var("HOME").filter(|home| home.starts_with('/')));
-    RunAs { uid: person.uid, gid: person.gid, groups: person.groups, home, ..RunAs::default() }
 }
 
 /// Rejects the flags that never reach the queue, which refuses the others.

@@ -35,7 +35,7 @@ pub async fn run(cx: &Context, command: SessionCommand) -> CommandResult {
         C::Update(args) => update::run(cx, args).await,
         C::Rm(args) => lifecycle::remove(cx, args).await,
         C::Open(args) => open::run(cx, args).await,
-        C::SshConfig(args) => ssh_config(&args, cx.printer),
+        C::SshConfig(_) => unreachable!("it is run without a daemon"),
         C::Proxy(args) => ssh::proxy(cx, args).await,
     }
 }

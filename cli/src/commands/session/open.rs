@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use hoist_cli_base::edition::Edition;
 use hoist_ssh::SessionContainer;
 
 use super::{HOST_SUFFIX, lifecycle};
@@ -18,22 +19,38 @@ pub async fn run(cx: &Context, args: SessionOpenArgs) -> CommandResult {
     if given.is_none() && !SERVERS.contains(&server.as_str()) {
         return Err(Failure::usage(format!("invalid server {server:?}: expected {}, or a port", SERVERS.join(", "))));
     }
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, local.unwrap_or(0)));
-    let listener = PortListener::bind(address).await?;
+    let listener = match cx.edition {
+        Edition::Full(_) => {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, local.unwrap_or(0)));
+            Some(PortListener::bind(cx.edition, address).await?)
+        }
+        // It cannot tell who connects, so it leaves the forwarding to ssh.
+        Edition::Client => None,
+    };
     let container = lifecycle::running(cx, &name).await?;
     let (port, secret) = match given {
         Some(port) => (port, String::new()),
         None => start_server(cx, &container, &server).await?,
     };
-    let address = listener.address();
+
+    let local = match &listener {
+        Some(listener) => listener.address().port(),
+        None => local.filter(|local| *local > 0).unwrap_or(port),
+    };
     let rest = if server == "jupyter" { format!("lab?token={secret}") } else { String::new() };
-    cx.printer.line(format!("http://{address}/{rest}"))?;
+    cx.printer.line(format!("http://{}:{local}/{rest}", Ipv4Addr::LOCALHOST))?;
     if server == "code-server" {
         cx.printer.line(format!("password: {secret}"))?;
     }
-    let local = address.port();
-    cx.printer
-        .say(format!("on another machine, run this first: ssh -N -L {local}:localhost:{port} {name}{HOST_SUFFIX}"));
+
+    let tunnel = format!("ssh -N -L {local}:localhost:{port} {name}{HOST_SUFFIX}");
+    let Some(listener) = listener else {
+        cx.printer.say(format!("the address works while this runs: {tunnel}"));
+        cx.printer
+            .say("ssh needs the entry that hoist session ssh-config prints; every user of this machine can connect");
+        return Ok(Exit::OK);
+    };
+    cx.printer.say(format!("on another machine, run this first: {tunnel}"));
     cx.printer.say("Ctrl-C ends the forwarding; the server runs on");
 
     let connect = || {

@@ -9,6 +9,7 @@ use super::{HOST_SUFFIX, lifecycle, path};
 use crate::{
     CommandResult, Context, Exit,
     args::session::{SessionProxyArgs, SshConfigArgs},
+    contexts::DaemonSelection,
     failure::Failure,
     printer::Printer,
 };
@@ -16,11 +17,11 @@ use crate::{
 /// How long the last output and the exit codes may take to reach the client once the container has stopped.
 const LAST_OUTPUT_TIME: Duration = Duration::from_secs(1);
 
-pub fn ssh_config(args: &SshConfigArgs, printer: Printer) -> CommandResult {
+pub fn ssh_config(args: &SshConfigArgs, choice: &DaemonSelection, printer: Printer) -> CommandResult {
     // A shell runs the line.
-    let is_plain = |via: &str| {
-        via.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
-            && via.chars().all(|c| c.is_ascii_alphanumeric() || "@._-:/".contains(c))
+    let is_plain = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_alphanumeric() || "_/".contains(c))
+            && word.chars().all(|c| c.is_ascii_alphanumeric() || "@._+-:/".contains(c))
     };
     let login = match args.via.as_deref() {
         Some(via) if is_plain(via) => format!("ssh -T {via} "),
@@ -31,12 +32,25 @@ pub fn ssh_config(args: &SshConfigArgs, printer: Printer) -> CommandResult {
         }
         None => String::new(),
     };
+
+    // With `--via`, the command runs on that machine, which has contexts of its own.
+    let chosen = [("--context", &choice.context), ("--host", &choice.host)];
+    let chosen = chosen.into_iter().find_map(|(flag, value)| Some((flag, value.as_deref()?)));
+    let daemon = match chosen.filter(|_| args.via.is_none()) {
+        Some((flag, value)) if is_plain(value) => format!("{flag} {value} "),
+        Some((flag, value)) => {
+            return Err(Failure::usage(format!("{flag} {value:?} cannot be part of ssh's configuration"))
+                .hint("create a context for it, and name that with --context"));
+        }
+        None => String::new(),
+    };
+
     // The first line break completes a file that lacks its last one.
     printer.text(format!(
         "
 # Hoist's sessions. The login that runs the command proves who both sides are, so the host key need not be checked.
 Host *{HOST_SUFFIX}
-    ProxyCommand {login}hoist session proxy %h
+    ProxyCommand {login}hoist {daemon}session proxy %h
     StrictHostKeyChecking no
     UserKnownHostsFile /dev/null
     LogLevel ERROR

@@ -15,6 +15,7 @@ use crate::{
 
 /// Deploys a new stack or updates an existing one.
 pub async fn run(cx: &Context, args: DeployArgs) -> CommandResult {
+    cx.client.learn_platform().await?;
     let project_args = project_args(&args.compose_files, Some(&args.stack), args.quiet);
     let mut project = compose::load(cx, &project_args)?;
     hoist_cli_compose::migrate::check_before_up(cx, &project, false).await?;

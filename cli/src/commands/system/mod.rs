@@ -1,6 +1,5 @@
 //! Commands for the daemon as a whole, and for objects of any kind.
 
-pub mod check;
 pub mod df;
 mod df_verbose;
 pub mod dial_stdio;

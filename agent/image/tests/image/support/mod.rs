@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hoist_image::tarball::{TarEntry, TarEntryKind, TarWriter};
-use hoist_image::{Digest, Image, ImageStore, ImageStoreOptions, ImportOptions, Platform, PushOptions, Reference};
+use hoist_image::{Digest, Image, ImageStore, ImportOptions, Platform, PushOptions, Reference, RegistryOptions};
 
 /// The settings of a registry.
 #[derive(Default)]
@@ -151,10 +151,10 @@ pub struct TempImageStore {
 
 impl TempImageStore {
     pub async fn new() -> TempImageStore {
-        TempImageStore::with(ImageStoreOptions::default()).await
+        TempImageStore::with(RegistryOptions::default()).await
     }
 
-    pub async fn with(options: ImageStoreOptions) -> TempImageStore {
+    pub async fn with(options: RegistryOptions) -> TempImageStore {
         let dir = tempfile::tempdir().unwrap();
         let images = ImageStore::open(dir.path(), options).await.unwrap();
         TempImageStore { dir, images }
@@ -199,14 +199,14 @@ pub fn noise(seed: u64, length: usize) -> Vec<u8> {
 
 /// Creates an image of these files in a temporary store, and pushes it.
 pub async fn publish(reference: &Reference, files: &[(&str, &[u8])]) -> Image {
-    publish_with(reference, files, PushOptions::default(), ImageStoreOptions::default()).await
+    publish_with(reference, files, PushOptions::default(), RegistryOptions::default()).await
 }
 
 pub async fn publish_with(
     reference: &Reference,
     files: &[(&str, &[u8])],
     push: PushOptions,
-    options: ImageStoreOptions,
+    options: RegistryOptions,
 ) -> Image {
     let store = TempImageStore::with(options).await;
     let bytes = tree(files);

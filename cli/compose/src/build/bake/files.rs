@@ -7,6 +7,7 @@ use std::{
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_compose::model::{Build, Project, Service};
+use hoist_oci::Platform;
 use hoist_toolbox::{json, nesting::bracket_depth};
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
@@ -52,8 +53,10 @@ pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<Bak
         let args = ProjectArgs { files: compose, ..ProjectArgs::default() };
         ready = Some(targets(&load_project(cx, &args)?)?);
     }
+
+    let platform = cx.client.platform();
     std::thread::scope(|scope| {
-        let work = || evaluate(&texts, ready, variables);
+        let work = || evaluate(&texts, ready, variables, &platform);
         let thread = std::thread::Builder::new().stack_size(EVAL_STACK_BYTES).spawn_scoped(scope, work)?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
@@ -69,6 +72,7 @@ fn evaluate(
     texts: &[(PathBuf, BakeFileFormat)],
     ready: Option<IndexMap<String, BakeTarget>>,
     variables: &[String],
+    platform: &Platform,
 ) -> Result<BakeDefinitions, Failure> {
     let mut written = RawDefinitions::default();
     for (path, kind) in texts {
@@ -95,7 +99,9 @@ fn evaluate(
         }
         given.insert(name, value);
     }
-    written.evaluate(&|name| given.get(name).map(|value| (*value).to_owned()).or_else(|| std::env::var(name).ok()))
+    written.evaluate(platform, &|name| {
+        given.get(name).map(|value| (*value).to_owned()).or_else(|| std::env::var(name).ok())
+    })
 }
 
 enum BakeFileFormat {

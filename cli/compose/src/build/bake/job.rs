@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args as _, FromArgMatches as _};
 use hoist_args::build::{BakeArgs, BuildArgs};
-use hoist_build::BuildResult;
+use hoist_build_base::BuildResult;
 use hoist_cli_base::failure::Failure;
 
 use super::{

@@ -37,6 +37,7 @@ pub async fn run(cx: &Context, args: BakeArgs) -> CommandResult {
         }
     };
     let args = BakeArgs { check, ..args };
+    super::builders::learn_platform_or_warn(cx).await;
     let definitions = files::load(cx, &args.files, &args.variables)?;
     match args.list {
         Some(BakeList::Targets) => return list_targets(cx, &definitions),
@@ -99,7 +100,7 @@ pub async fn run(cx: &Context, args: BakeArgs) -> CommandResult {
 pub fn bake_file_for(project: &Project, services: &[String]) -> Result<String, Failure> {
     let mut written = read::RawDefinitions::default();
     written.add_evaluated_targets(files::targets(project)?);
-    let definitions = written.evaluate(&|_| None)?;
+    let definitions = written.evaluate(&hoist_oci::Platform::host(), &|_| None)?;
     let targets: Vec<String> = services.iter().map(|service| service.replace('.', "_")).collect();
     Ok(json::to_string_pretty(&plan::BakePlan::new(&definitions, &targets, &[])?.to_bake_json())?)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use hoist_build::dockerfile::IgnoreFile;
+use hoist_build_base::dockerfile::IgnoreFile;
 use hoist_cli_base::failure::Failure;
 use hoist_toolbox::suggest;
 use indexmap::IndexMap;
@@ -341,7 +341,7 @@ mod tests {
             target "right" { contexts = { l = "target:left" } }
         "#;
         written.hcl(std::path::Path::new("f"), source).unwrap();
-        written.evaluate(&|_| None).unwrap()
+        written.evaluate(&hoist_oci::Platform::host(), &|_| None).unwrap()
     }
 
     fn plan(names: &[&str], set: &[&str]) -> Result<BakePlan, String> {
@@ -399,7 +399,7 @@ mod tests {
         }
         let mut written = super::super::read::RawDefinitions::default();
         written.hcl(std::path::Path::new("f"), &source).unwrap();
-        let definitions = written.evaluate(&|_| None).unwrap();
+        let definitions = written.evaluate(&hoist_oci::Platform::host(), &|_| None).unwrap();
         let plan = BakePlan::new(&definitions, &["g999".into()], &[]).unwrap();
         assert_eq!((plan.order.len(), plan.order[999].as_str()), (1000, "t999"));
         assert_eq!(plan.targets["t999"].pairs("args"), [("N".into(), Some("0".into()))]);

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use hcl::{Body, Expression, Structure, Template, expr::TemplateExpr};
 use hoist_cli_base::failure::Failure;
+use hoist_oci::Platform;
 use hoist_toolbox::json;
 use indexmap::IndexMap;
 use serde_json::Value;
@@ -168,11 +169,14 @@ impl RawDefinitions {
     ///
     /// # Errors
     /// Returns the first error, with the name of its block.
-    pub fn evaluate(self, environment: &dyn Fn(&str) -> Option<String>) -> Result<BakeDefinitions, Failure> {
+    pub fn evaluate(
+        self,
+        platform: &Platform,
+        environment: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<BakeDefinitions, Failure> {
         let wrong = |place: String| move |what: String| Failure::new(format!("{place}: {what}"));
         let mut scope = EvalScope::default();
-        let platform = hoist_build::Platform::host().to_string();
-        scope.variables.insert("BAKE_LOCAL_PLATFORM".into(), BakeVariable::Known(platform.into()));
+        scope.variables.insert("BAKE_LOCAL_PLATFORM".into(), BakeVariable::Known(platform.to_string().into()));
         scope.variables.insert("BAKE_CMD_CONTEXT".into(), BakeVariable::Known("cwd://".into()));
         for (name, expression) in &self.locals {
             scope.variables.insert(name.clone(), BakeVariable::Written(expression.clone()));
@@ -377,7 +381,7 @@ mod tests {
         let mut written = RawDefinitions::default();
         written.hcl(Path::new("bake.hcl"), source).map_err(|failure| failure.message)?;
         let get = |name: &str| environment.iter().find(|(known, _)| *known == name).map(|(_, v)| (*v).to_owned());
-        written.evaluate(&get).map_err(|failure| failure.message)
+        written.evaluate(&Platform::host(), &get).map_err(|failure| failure.message)
     }
 
     #[test]
@@ -450,7 +454,7 @@ mod tests {
         let source = r#"{"variable":{"TAG":{"default":"x"}},"group":{"default":{"targets":["a"]}},
             "target":{"a":{"tags":["app:${TAG}"],"args":{"N":3,"P":"plain"},"no-cache":true}}}"#;
         written.json(Path::new("bake.json"), source).unwrap();
-        let found = written.evaluate(&|_| None).unwrap();
+        let found = written.evaluate(&Platform::host(), &|_| None).unwrap();
         let target = &found.targets["a"];
         assert_eq!((target.list("tags"), target.flag("no-cache")), (vec!["app:x".to_owned()], true));
         assert_eq!(target.pairs("args"), [("N".into(), Some("3".into())), ("P".into(), Some("plain".into()))]);

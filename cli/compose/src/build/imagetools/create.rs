@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use hoist_args::build::ImagetoolsCreateArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_cli_engine::manifest::{failed, indented};
-use hoist_image::{AnyManifest, Descriptor, Digest, Index, Platform, Reference, RemoteManifest, media_type};
+use hoist_oci::{AnyManifest, Descriptor, Digest, Index, Platform, media_type};
+use hoist_registry::{Reference, RemoteManifest};
 use hoist_toolbox::json;
 use serde_json::json;
 
@@ -44,7 +45,7 @@ pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> CommandResult {
     if let (true, Some(first)) = (args.append, tags.first()) {
         match registries.remote.manifest(first, registries.auth(first)).await {
             Ok(there) => found.push((first.repository(), there)),
-            Err(hoist_image::Error::NotAtRegistry { .. }) => {}
+            Err(hoist_registry::Error::NotAtRegistry { .. }) => {}
             Err(error) => return Err(failed(&error)),
         }
     }

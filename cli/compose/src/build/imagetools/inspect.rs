@@ -7,7 +7,8 @@ use hoist_cli_base::{
     format::{ApiObjectKind, inspect::render_one},
 };
 use hoist_cli_engine::manifest::{failed, indented};
-use hoist_image::{AnyManifest, Descriptor, Reference, RemoteManifest};
+use hoist_oci::{AnyManifest, Descriptor};
+use hoist_registry::{Reference, RemoteManifest};
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 

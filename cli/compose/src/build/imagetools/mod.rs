@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use hoist_args::build::ImagetoolsCommand;
 use hoist_cli_base::{CommandResult, Context, failure::Failure};
 use hoist_cli_engine::manifest::{credentials, failed, name};
-use hoist_image::{
-    AnyManifest, Descriptor, ImageStoreOptions, Reference, RegistryCredentials, RemoteManifest, RemoteRegistryClient,
-};
+use hoist_oci::{AnyManifest, Descriptor};
+use hoist_proto::spec::RegistryCredentials;
+use hoist_registry::{Reference, RegistryOptions, RemoteManifest, RemoteRegistryClient};
 
 /// Runs an `imagetools` command.
 #[hoist_toolbox::boxed(local)]
@@ -35,7 +35,7 @@ impl RegistryAccess {
         names: impl Iterator<Item = &'r Reference>,
         insecure: bool,
     ) -> Result<Self, Failure> {
-        let mut options = ImageStoreOptions::default();
+        let mut options = RegistryOptions::default();
         let mut auth = BTreeMap::new();
         for name in names {
             if insecure {

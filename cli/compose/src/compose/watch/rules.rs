@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_build::{
+use hoist_build_base::{
     context::{EntryKind, walk},
     dockerfile::IgnoreFile,
 };

@@ -1,0 +1,50 @@
+//! The client without the daemon, as far as it needs no cluster. `tests/cluster/gpu_lab/client.rs` has the rest.
+
+use crate::support::{CommandOutput, TestHost, client_binary, run};
+
+fn client(host: &TestHost, words: &[&str]) -> CommandOutput {
+    let mut command = host.command(client_binary().to_str().unwrap());
+    run(command.env_remove("HOIST_HOST").env("HOIST_RUN_ROOT", host.run_root()).args(words))
+}
+
+#[test]
+fn client_without_a_context_says_how_to_create_one() {
+    let host = TestHost::without_daemon();
+    host.write("compose.yaml", "services: { web: { image: busybox } }\n");
+
+    for line in ["ps", "up -d", "job ls", "squeue", "run busybox", "node add ssh://127.0.0.1", "swarm upgrade --finish"]
+    {
+        let refusal = client(&host, &line.split(' ').collect::<Vec<_>>());
+        assert!(refusal.code != 0 && refusal.stderr.contains("hoist context create lab"), "{line}: {refusal:?}");
+    }
+
+    let project = client(&host, &["compose", "config"]);
+    assert_eq!((project.code, project.stderr.as_str()), (0, ""));
+    assert!(project.stdout.contains("image: busybox"), "{project:?}");
+}
+
+#[test]
+fn client_says_where_to_run_what_needs_the_machine() {
+    let host = TestHost::without_daemon();
+
+    for line in ["daemon", "lab up", "oci list", "unshare", "apptainer exec", "migrate", "system check"] {
+        let refusal = client(&host, &line.split(' ').collect::<Vec<_>>()).fails(1);
+        let command = if line == "system check" { line } else { line.split(' ').next().unwrap() };
+        assert!(refusal.contains(&format!("hoist {command} needs the full Hoist on Linux")), "{line}: {refusal}");
+        assert!(refusal.contains("ssh USER@HOST"), "{line}: {refusal}");
+    }
+}
+
+#[test]
+fn platform_is_that_of_the_remote_daemon() {
+    let mut host = TestHost::without_daemon();
+    host.write("daemon/version", r#"{"Os": "linux", "Arch": "riscv64"}"#);
+    host.write("docker-bake.hcl", r#"target "default" { platforms = [BAKE_LOCAL_PLATFORM] }"#);
+    let answers = host.path().join("daemon");
+    host.serve(&["busybox", "httpd", "-f", "-p", "127.0.0.1:8000", "-h", answers.to_str().unwrap()], 8000);
+
+    for command in [["buildx", "ls"], ["bake", "--print"]] {
+        let shown = client(&host, &[&["-H", "tcp://127.0.0.1:8000"], &command[..]].concat()).ok();
+        assert!(shown.contains("linux/riscv64"), "{shown}");
+    }
+}
