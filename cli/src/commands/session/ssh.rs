@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hoist_proto::spec::{JobBatch, Session, SessionHostKey};
 use hoist_ssh::{SshLogin, SshServer};
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{HOST_SUFFIX, lifecycle, path};
 use crate::{
@@ -60,6 +61,17 @@ Host *{HOST_SUFFIX}
 }
 
 pub async fn proxy(cx: &Context, args: SessionProxyArgs) -> CommandResult {
+    // ssh ends its proxy with this signal. Dying of it would leave the connections to a remote daemon open, and their
+    // own ssh processes would keep the caller's standard error.
+    let mut hang_up = signal(SignalKind::hangup())?;
+
+    tokio::select! {
+        served = serve(cx, args) => served,
+        _ = hang_up.recv() => Ok(Exit::OK),
+    }
+}
+
+async fn serve(cx: &Context, args: SessionProxyArgs) -> CommandResult {
     let name = args.session.strip_suffix(HOST_SUFFIX).unwrap_or(&args.session);
     let server = SshServer::on_standard_streams()?;
     let container = lifecycle::running(cx, name).await?;
