@@ -232,6 +232,8 @@ fn check_download(directory: &Path, archive: &Path) {
         run(command.args([url, "--docker"]).env("DESTDIR", host.path().join(root)).env("no_proxy", "*"))
     };
 
+    let sums = directory.join("SHA256SUMS");
+    fs::write(&sums, fs::read_to_string(&sums).unwrap().replace("  ", " *").replace('\n', " \r\n")).unwrap();
     get("http://127.0.0.1:8000/", "whole").ok();
     assert!(host.path().join("whole/usr/local/bin/docker").exists());
 

@@ -75,6 +75,9 @@ fn check_jobs(laptop: &ClientLaptop) {
     laptop.ann(run).fails(3);
     assert_eq!(laptop.ann("cat out").ok(), "first\n62001\n");
 
+    let traced = laptop.ann("hoist --debug -c lab job ls");
+    assert!(traced.stderr.contains("DEBUG: GET /hoist/v1/jobs at ssh://login"), "{traced:?}");
+
     let own = "hoist -c admin save -o site.tar site; job run ./site.tar cat /site/page";
     assert_eq!(laptop.ann(own).ok(), "first\n");
 

@@ -147,8 +147,11 @@ impl<'a> AttendedJob<'a> {
     }
 
     fn report(&self, job: &Job) -> Exit {
-        if !job.status.reason.is_empty() {
-            self.cx.printer.say(format!("job {} {}: {}", self.name, job.status.state, job.status.reason));
+        let state = job.status.state.to_string();
+        match job.status.reason.as_str() {
+            "" => {}
+            reason if reason == state => self.cx.printer.say(format!("job {} {state}", self.name)),
+            reason => self.cx.printer.say(format!("job {} {state}: {reason}", self.name)),
         }
         job_exit_code(job)
     }

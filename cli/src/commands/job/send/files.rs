@@ -7,7 +7,11 @@ use std::{
 };
 
 use hoist_code::Stamp;
-use ignore::{WalkBuilder, gitignore::Gitignore};
+use hoist_toolbox::text_file;
+use ignore::{
+    WalkBuilder,
+    gitignore::{Gitignore, GitignoreBuilder},
+};
 
 use super::git;
 
@@ -164,12 +168,13 @@ fn read_rules(directory: &Path) -> Result<Option<Gitignore>, ListError> {
         return Ok(None);
     }
 
-    // The library takes a file that it cannot open for an empty one.
-    fs_err::File::open(&path)?;
-    match Gitignore::new(&path) {
-        (_, Some(error)) => Err(error.into()),
-        (rules, None) => Ok(Some(rules)),
+    // The library would take a file that it cannot open for an empty one, and knows only git's encoding and line ends.
+    let text = text_file::read_at(&path)?;
+    let mut rules = GitignoreBuilder::new(directory);
+    for line in text.split(['\n', '\r']) {
+        rules.add_line(Some(path.clone()), line)?;
     }
+    Ok(Some(rules.build()?))
 }
 
 #[cfg(test)]
@@ -201,5 +206,22 @@ mod tests {
         let names: Vec<_> = listed.iter().map(|file| file.path.to_str().unwrap()).collect();
         assert_eq!(names, [".env", ".gitignore", ".hoistignore", "src/.hoistignore", "src/small.bin"]);
         assert_eq!(largest(&listed, 2), [("src/".to_owned(), 38), (".hoistignore".to_owned(), 12)]);
+    }
+
+    #[test]
+    fn rules_apply_however_their_file_was_saved() {
+        let utf16 = "\u{feff}*.key\r\ndata/\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for rules in [b"*.key\rdata/\r".to_vec(), "\u{feff}*.key \r\ndata/".into(), utf16] {
+            let root = tempfile::tempdir().unwrap();
+            fs_err::create_dir(root.path().join("data")).unwrap();
+            for name in ["data/set", "main.py", "private.key"] {
+                fs_err::write(root.path().join(name), "").unwrap();
+            }
+            fs_err::write(root.path().join(IGNORE_FILE), &rules).unwrap();
+
+            let listed = list(root.path()).unwrap();
+            let names: Vec<_> = listed.iter().map(|file| file.path.to_str().unwrap()).collect();
+            assert_eq!(names, [IGNORE_FILE, "main.py"], "{rules:?}");
+        }
     }
 }
