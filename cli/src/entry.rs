@@ -92,7 +92,7 @@ fn run(args: Vec<OsString>, edition: Edition, printer: Printer) -> CommandResult
         return Ok(Exit::OK);
     }
     if help::is_requested(&args[1..]) {
-        printer.text(help::overview())?;
+        printer.text(help::overview(edition))?;
         return Ok(Exit::OK);
     }
     let cli = match parse(args.clone()) {
@@ -126,7 +126,8 @@ fn run(args: Vec<OsString>, edition: Edition, printer: Printer) -> CommandResult
             on_machine(MachineCommand::Check { daemon, format: format.format, is_strict: strict })
         }
         Command::Session { command: SessionCommand::SshConfig(args) } => {
-            commands::session::ssh_config(&args, &choice(&global), printer)
+            let context = contexts::current(&choice(&global), &ContextStore::in_config_dir(&config_dir(&global)))?;
+            commands::session::ssh_config(&args, &context, &choice(&global), printer)
         }
         Command::Completion(args) => commands::completion::run(args, printer),
         Command::Unshare(args) => on_machine(MachineCommand::Unshare(args)),

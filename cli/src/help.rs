@@ -2,7 +2,7 @@
 
 use clap::{Command, CommandFactory};
 
-use super::args::Cli;
+use super::{Edition, args::Cli};
 
 /// The groups' headings, by the commands' `display_order`.
 const COMMAND_GROUPS: [(usize, &str); 7] = [
@@ -14,6 +14,12 @@ const COMMAND_GROUPS: [(usize, &str); 7] = [
     (5, "Management commands"),
     (6, "Hoist itself"),
 ];
+
+const CLIENT_NOTE: &str = "
+This is only the client: it uses the daemon of a context, see hoist context.
+daemon, lab, oci, unshare, apptainer, migrate and system check need the full
+Hoist on Linux.
+";
 
 const HELP_WIDTH: usize = 80;
 const FLAG_WIDTH: usize = 23;
@@ -40,7 +46,7 @@ fn entry(name: &str, width: usize, about: &str) -> String {
 }
 
 /// Returns the help text.
-pub fn overview() -> String {
+pub fn overview(edition: Edition) -> String {
     let mut cli = Cli::command();
     cli.build();
     let shown = |command: &&Command| !command.is_hide_set();
@@ -66,6 +72,9 @@ pub fn overview() -> String {
             flag.push_str(&format!(" <{}>", name.unwrap_or_default()));
         }
         out.push_str(&entry(&flag, FLAG_WIDTH, &arg.get_help().map(ToString::to_string).unwrap_or_default()));
+    }
+    if matches!(edition, Edition::Client) {
+        out.push_str(CLIENT_NOTE);
     }
     if let Some(examples) = cli.get_after_help() {
         out.push_str(&format!("\n{examples}\n"));

@@ -33,6 +33,8 @@ fn client_says_where_to_run_what_needs_the_machine() {
         assert!(refusal.contains(&format!("hoist {command} needs the full Hoist on Linux")), "{line}: {refusal}");
         assert!(refusal.contains("ssh USER@HOST"), "{line}: {refusal}");
     }
+    assert!(client(&host, &["--help"]).ok().contains("This is only the client"));
+    assert!(client(&host, &["version"]).stdout.contains("client only"));
 }
 
 #[test]
@@ -47,4 +49,20 @@ fn platform_is_that_of_the_remote_daemon() {
         let shown = client(&host, &[&["-H", "tcp://127.0.0.1:8000"], &command[..]].concat()).ok();
         assert!(shown.contains("linux/riscv64"), "{shown}");
     }
+}
+
+#[test]
+fn ssh_entry_keeps_the_chosen_daemon() {
+    let host = TestHost::without_daemon();
+    let command = |words: &[&str]| {
+        let entry = client(&host, &[words, &["session", "ssh-config"]].concat()).ok();
+        entry.lines().find_map(|line| line.trim().strip_prefix("ProxyCommand ")).unwrap().to_owned()
+    };
+
+    assert_eq!(command(&[]), "hoist session proxy %h");
+    assert_eq!(command(&["-H", "ssh://[fe80::1%eth0]"]), "hoist --host 'ssh://[fe80::1%%eth0]' session proxy %h");
+
+    client(&host, &["context", "create", "lab", "--docker", "host=ssh://login"]).ok();
+    client(&host, &["context", "use", "lab"]).ok();
+    assert_eq!(command(&[]), "hoist --context 'lab' session proxy %h");
 }

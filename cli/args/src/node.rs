@@ -46,7 +46,7 @@ pub struct AddArgs {
     pub dry_run: bool,
     #[command(flatten)]
     pub format: ListFormat,
-    /// Directory with the release to install [default: the cluster's release, or else this binary]
+    /// Directory with the release to install [default: the cluster's release, or else this binary unless it is only the client]
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,
     /// Create a cluster with this machine as its first manager, and a context of this name

@@ -24,7 +24,7 @@ pub enum SessionCommand {
     /// Remove sessions and their files; your home is not affected
     #[command(visible_alias = "remove")]
     Rm(SessionRmArgs),
-    /// Start Jupyter or code-server in a session, and forward a local port to it
+    /// Start Jupyter or code-server in a session, and forward a local port to it or say how
     Open(SessionOpenArgs),
     /// Print the entry for ~/.ssh/config with which ssh NAME.hoist reaches sessions
     SshConfig(SshConfigArgs),

@@ -46,9 +46,11 @@ fn client_alone_deploys_builds_and_runs_jobs() {
     assert!(laptop.ann("hoist lab ls").fails(1).contains("only its client"));
 
     check_build_up_and_exec(&laptop);
+    check_connections_end_with_the_command(&laptop);
     check_jobs(&laptop);
     check_ids_and_home_are_those_of_the_login(&laptop);
     check_ports_are_left_to_ssh(&laptop);
+    check_stopped_daemon_is_not_replaced(&laptop);
 }
 
 fn check_build_up_and_exec(laptop: &ClientLaptop) {
@@ -68,6 +70,34 @@ fn check_build_up_and_exec(laptop: &ClientLaptop) {
     assert!(terminal.code == 7 && terminal.stdout.contains("/dev/pts/"), "{terminal:?}");
 
     laptop.admin("cd shop; hoist down").ok();
+}
+
+fn check_connections_end_with_the_command(laptop: &ClientLaptop) {
+    // As at Ctrl-C, the signal goes to the whole process group.
+    let interrupt = r#"set -m; hoist run --rm --init --name stopped busybox sh -c 'echo ready; exec sleep 600' >said &
+        until grep -qs ready said; do sleep 0.1; done; kill -INT -- -$!; wait $!"#;
+    laptop.admin(interrupt).fails(130);
+    assert!(wait_until(|| laptop.admin("hoist ps -aq --filter name=stopped").ok().is_empty()));
+
+    // The line would not return while an ssh has its standard error.
+    let count = "ssh root@login pgrep -cf '^hoist.system.dial-stdio' || true";
+    let killed = format!(
+        "hoist run -d --init --name quiet busybox sleep 600 >&2; until [ $({count}) = 0 ]; do sleep 0.1; done
+        hoist wait quiet & until [ $({count}) != 0 ]; do sleep 0.1; done; kill -KILL $!"
+    );
+    laptop.admin(&killed).ok();
+    assert!(wait_until(|| laptop.ann(count).stdout == "0\n"));
+    laptop.admin("hoist rm -f quiet").ok();
+}
+
+fn check_stopped_daemon_is_not_replaced(laptop: &ClientLaptop) {
+    laptop.0.lab.site.shell("groupadd --force hoist; usermod -aG hoist bob; hoist lab stop w1").ok();
+
+    for line in ["hoist -c as-ann job submit busybox", "hoist -c lab volume create data"] {
+        let refusal = laptop.user("bob", line);
+        assert!(refusal.code != 0 && refusal.stderr.contains(" is not running"), "{line}: {refusal:?}");
+    }
+    laptop.user("bob", "ssh login test ! -e /run/ann/hoist").ok();
 }
 
 fn check_jobs(laptop: &ClientLaptop) {

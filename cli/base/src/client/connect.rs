@@ -244,10 +244,10 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Silent`] if its socket accepts connections, but nothing answers.
-    pub(super) async fn check_alive(&self) -> Result<(), ClientError> {
+    pub async fn check_alive(&self) -> Result<(), ClientError> {
         let DaemonHost::Unix(path) = &self.host else { return Ok(()) };
         let silent = || ClientError::Silent { host: self.host.to_string() };
-        let Ok(stream) = UnixStream::connect(path).await else { return Ok(()) };
+        let Ok(stream) = self.dial_socket(path).await else { return Ok(()) };
         // With socket activation, the listening process is the service manager.
         let is_units = stream.peer_cred().is_ok_and(|peer| peer.pid() == Some(1));
         if is_units && unit::is_dead().await {
@@ -297,15 +297,20 @@ impl Client {
             return Ok(Box::pin(files.connect(address).await?));
         }
         Ok(match &self.host {
-            DaemonHost::Unix(path) => match UnixStream::connect(path).await {
-                Err(err) if err.kind() == io::ErrorKind::PermissionDenied && self.for_queue => {
-                    // If the public socket is unavailable too, the first error is more useful.
-                    Box::pin(UnixStream::connect(path.with_file_name(PUBLIC_SOCKET_NAME)).await.map_err(|_| err)?)
-                }
-                other => Box::pin(other?),
-            },
+            DaemonHost::Unix(path) => Box::pin(self.dial_socket(path).await?),
             DaemonHost::Tcp(address) => Box::pin(TcpStream::connect(address).await?),
-            DaemonHost::Ssh(host) => Box::pin(host.connect(self.for_queue)?),
+            DaemonHost::Ssh(host) => Box::pin(host.connect(self.for_queue).await?),
         })
+    }
+
+    async fn dial_socket(&self, path: &Path) -> io::Result<UnixStream> {
+        match UnixStream::connect(path).await {
+            Err(denied) if denied.kind() == io::ErrorKind::PermissionDenied && self.for_queue => {
+                // A socket that the user has named may have no public one beside it, and then its own error is more useful.
+                let public = UnixStream::connect(path.with_file_name(PUBLIC_SOCKET_NAME)).await;
+                public.map_err(|absent| if self.autostart().is_some() { absent } else { denied })
+            }
+            other => other,
+        }
     }
 }

@@ -24,6 +24,9 @@ pub enum ClientError {
     /// The daemon could not be started; contains its own message.
     #[error("the daemon did not start: {reason}")]
     Start { reason: String, log: PathBuf },
+    /// Only root can start the machine's daemon, and the user's own would not have their jobs or containers.
+    #[error("the daemon of {} is not running", hoist_toolbox::host_name())]
+    MachineDaemonStopped { own_run_root: PathBuf },
     /// The daemon's unit could not be started; contains systemctl's message.
     #[error("the daemon's unit did not start: {reason}")]
     UnitStart { reason: String },
@@ -31,7 +34,9 @@ pub enum ClientError {
     #[error("{host} does not answer plain HTTP requests; it probably requires TLS")]
     SpeaksTls { host: String },
     /// `ssh`, or the other machine's shell, has already printed the reason.
-    #[error("{host} did not answer: ssh failed, or neither hoist nor docker is installed there")]
+    #[error(
+        "{host} did not answer: ssh failed, its daemon is unavailable, or neither hoist nor docker is installed there"
+    )]
     NoAnswerOverSsh { host: String },
     /// The daemon's socket accepts connections, but nothing answers.
     #[error("the daemon at {host} does not answer")]
@@ -86,6 +91,10 @@ impl ClientError {
                 "then choose it: hoist context use lab".to_owned(),
             ],
             Self::SpeaksTls { .. } => vec!["use --tlsverify, with --tlscacert, --tlscert and --tlskey".to_owned()],
+            Self::MachineDaemonStopped { own_run_root } => vec![
+                "try again in a moment, or ask root to start it".to_owned(),
+                format!("for a daemon of your own on that machine, set HOIST_RUN_ROOT={}", own_run_root.display()),
+            ],
             Self::UnitStart { .. } => vec!["see its log: journalctl -u hoist".to_owned()],
             Self::Silent { .. } => {
                 vec!["see \"systemctl status hoist\" and its log: journalctl -u hoist".to_owned()]

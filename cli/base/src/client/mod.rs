@@ -14,6 +14,7 @@ mod host;
 mod lines;
 mod request;
 mod ssh;
+mod ssh_stream;
 mod tls;
 pub mod unit;
 
@@ -24,6 +25,6 @@ pub use error::ClientError;
 pub use gaps::AnswerGaps;
 pub use host::DaemonHost;
 pub use lines::JsonLines;
-pub use request::{DaemonRequest, UpgradedConnection, file_body, incoming_body, reader_body};
+pub use request::{DaemonRequest, LIVENESS_CHECK_DELAY, UpgradedConnection, file_body, incoming_body, reader_body};
 pub use ssh::SshHost;
 pub use tls::TlsFiles;

@@ -17,7 +17,7 @@ use tokio_util::io::ReaderStream;
 use super::{Client, ClientError, JsonLines, connect::RequestBody, encode::query_value};
 
 /// If a response takes longer than this, the client checks whether the daemon is alive.
-const LIVENESS_CHECK_DELAY: Duration = Duration::from_secs(3);
+pub const LIVENESS_CHECK_DELAY: Duration = Duration::from_secs(3);
 
 /// A connection that was upgraded from HTTP.
 pub type UpgradedConnection = TokioIo<hyper::upgrade::Upgraded>;

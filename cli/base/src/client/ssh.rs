@@ -1,16 +1,8 @@
 //! Connects to a daemon on another machine through the system's `ssh`, with its keys, settings and prompts.
 
-use std::{
-    fmt, io,
-    pin::Pin,
-    process::Stdio,
-    task::{Context, Poll},
-};
+use std::{fmt, io};
 
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    process::{Child, ChildStdin, ChildStdout, Command},
-};
+use super::ssh_stream::SshStream;
 
 /// The subcommand that connects its standard streams to the daemon's socket. Both `hoist` and `docker` have it.
 const DIAL_STDIO_COMMAND: &str = "system dial-stdio";
@@ -65,19 +57,8 @@ impl SshHost {
     ///
     /// # Errors
     /// Returns an error if `ssh` cannot be started.
-    pub fn connect(&self, for_queue: bool) -> io::Result<SshStream> {
-        let mut child = Command::new("ssh")
-            .args(self.arguments(for_queue))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            // Let the user see ssh's prompts and errors.
-            .stderr(Stdio::inherit())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|err| io::Error::new(err.kind(), format!("cannot run ssh: {err}")))?;
-        let (input, output) = (child.stdin.take(), child.stdout.take());
-        let missing = || io::Error::other("cannot open the standard input or output of ssh");
-        Ok(SshStream { input: Some(input.ok_or_else(missing)?), output: output.ok_or_else(missing)?, _child: child })
+    pub async fn connect(&self, for_queue: bool) -> io::Result<SshStream> {
+        SshStream::open(self.arguments(for_queue)).await
     }
 
     /// Returns the path of the daemon's socket, if the address has one.
@@ -144,40 +125,6 @@ impl fmt::Display for SshHost {
             write!(f, ":{port}")?;
         }
         f.write_str(self.socket.as_deref().unwrap_or_default())
-    }
-}
-
-/// A connection through an `ssh` process, which is terminated on drop.
-#[derive(Debug)]
-pub struct SshStream {
-    /// The standard input of `ssh`; `None` after shutdown.
-    input: Option<ChildStdin>,
-    output: ChildStdout,
-    _child: Child,
-}
-
-impl AsyncRead for SshStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.output).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for SshStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.input {
-            Some(input) => Pin::new(input).poll_write(cx, bytes),
-            None => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
-        }
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.input.as_mut().map_or(Poll::Ready(Ok(())), |input| Pin::new(input).poll_flush(cx))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Shutting a pipe down does nothing: only closing it lets the container see the end of its input.
-        self.input = None;
-        Poll::Ready(Ok(()))
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum ReleaseError {
     Io(#[from] io::Error),
     #[error("invalid {}: {reason}", path.display())]
     InvalidManifest { path: PathBuf, reason: String },
-    #[error("{} has no release: expected release.json and hoist-VERSION-linux-ARCH.tar.gz, as contrib/release writes them", .0.display())]
+    #[error("{} has no release for nodes: expected release.json and hoist-VERSION-linux-ARCH.tar.gz, as contrib/release writes them", .0.display())]
     Empty(PathBuf),
     #[error("{} has several versions and no release.json: keep only one of them there", .0.display())]
     SeveralVersions(PathBuf),

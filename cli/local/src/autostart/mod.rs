@@ -21,9 +21,12 @@ use hoist_cli_base::client::{
     Autostart, Client, ClientError, DAEMON_START_TIMEOUT, DaemonHost, PUBLIC_SOCKET_NAME, UNIT_RUN_ROOT, unit,
 };
 use hoist_toolbox::{instance::DEFAULT_DATA_ROOT, user_roots};
+use nix::unistd::{Group, getegid, getgroups};
 
 pub use job::TEMPORARY_ROOTS_ENV;
 
+/// The group whose members may use the machine's daemon.
+const SOCKET_GROUP: &str = "hoist";
 /// How long a daemon that has the directories gets to answer before the start is tried again.
 const RESTART_INTERVAL: Duration = Duration::from_millis(500);
 const ANSWER_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -51,7 +54,8 @@ impl LocalDaemon {
         let mut chosen = Self { data_root: data_root.to_owned(), run_root: run_root.to_owned(), config_file: None };
         let answers = |socket: &str| UnixStream::connect(run_root.join(socket)).is_ok();
         let is_usable = || answers("hoist.sock") || for_queue && answers(PUBLIC_SOCKET_NAME);
-        if rustix::process::geteuid().is_root() || run_root == Path::new(UNIT_RUN_ROOT) && is_usable() {
+        let is_for_machine = || is_usable() || is_stopped_for_caller(run_root, for_queue);
+        if rustix::process::geteuid().is_root() || run_root == Path::new(UNIT_RUN_ROOT) && is_for_machine() {
             return chosen;
         }
         if run_root == Path::new(UNIT_RUN_ROOT) {
@@ -208,6 +212,10 @@ impl Autostart for LocalDaemon {
 
     /// Starts the daemon as its unit if that is installed and has the same settings, otherwise as a separate process.
     fn start(&self) -> Result<(), ClientError> {
+        if self.run_root == Path::new(UNIT_RUN_ROOT) && !rustix::process::geteuid().is_root() {
+            return Err(ClientError::MachineDaemonStopped { own_run_root: job::run_root() });
+        }
+
         let is_usual = self.data_root == Path::new(DEFAULT_DATA_ROOT) && self.run_root == Path::new(UNIT_RUN_ROOT);
         if is_usual && self.config_file.is_none() && unit::is_installed() {
             return unit::start();
@@ -230,6 +238,21 @@ impl Autostart for LocalDaemon {
             }
         }
     }
+}
+
+/// Returns whether the machine's daemon, which the caller cannot reach, has run since the boot and would be theirs to
+/// use. A daemon of their own would then show them an empty queue, and run their jobs beside it.
+fn is_stopped_for_caller(run_root: &Path, for_queue: bool) -> bool {
+    let is_member = || {
+        let Ok(Some(group)) = Group::from_name(SOCKET_GROUP) else { return false };
+        getegid() == group.gid || getgroups().is_ok_and(|groups| groups.contains(&group.gid))
+    };
+    let is_denied = || {
+        UnixStream::connect(run_root.join("hoist.sock"))
+            .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    };
+
+    run_root.join("daemon.lock").exists() && (for_queue || !is_denied() && is_member())
 }
 
 /// Checks that a daemon is alive behind a socket. That of a killed one accepts connections until its last thread has exited.

@@ -35,7 +35,11 @@ impl PortListener {
     /// Fails if the port is in use. The client cannot tell who connects, so it refuses a port that is only for its user.
     pub async fn bind(edition: Edition, address: SocketAddr) -> Result<Self, Failure> {
         let admitted = match address.ip().to_canonical().is_loopback() {
-            true => Admitted::OwnUser(edition.machine("a forwarded port that only you can use")?),
+            true => {
+                Admitted::OwnUser(edition.machine("a forwarded port that only you can use").map_err(|failure| {
+                    failure.hint("or use a session with ssh -L, or open the port to everyone with 0.0.0.0:PORT:PORT")
+                })?)
+            }
             false => Admitted::Anyone,
         };
 

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use hoist_proto::spec::{JobBatch, Session, SessionHostKey};
 use hoist_ssh::{SshLogin, SshServer};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{HOST_SUFFIX, lifecycle, path};
 use crate::{
     CommandResult, Context, Exit,
     args::session::{SessionProxyArgs, SshConfigArgs},
-    contexts::DaemonSelection,
+    contexts::{self, DEFAULT_CONTEXT, DaemonSelection},
     failure::Failure,
     printer::Printer,
 };
@@ -18,11 +17,11 @@ use crate::{
 /// How long the last output and the exit codes may take to reach the client once the container has stopped.
 const LAST_OUTPUT_TIME: Duration = Duration::from_secs(1);
 
-pub fn ssh_config(args: &SshConfigArgs, choice: &DaemonSelection, printer: Printer) -> CommandResult {
+pub fn ssh_config(args: &SshConfigArgs, context: &str, choice: &DaemonSelection, printer: Printer) -> CommandResult {
     // A shell runs the line.
-    let is_plain = |word: &str| {
-        word.starts_with(|c: char| c.is_ascii_alphanumeric() || "_/".contains(c))
-            && word.chars().all(|c| c.is_ascii_alphanumeric() || "@._+-:/".contains(c))
+    let is_plain = |via: &str| {
+        via.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+            && via.chars().all(|c| c.is_ascii_alphanumeric() || "@._-:/".contains(c))
     };
     let login = match args.via.as_deref() {
         Some(via) if is_plain(via) => format!("ssh -T {via} "),
@@ -35,16 +34,7 @@ pub fn ssh_config(args: &SshConfigArgs, choice: &DaemonSelection, printer: Print
     };
 
     // With `--via`, the command runs on that machine, which has contexts of its own.
-    let chosen = [("--context", &choice.context), ("--host", &choice.host)];
-    let chosen = chosen.into_iter().find_map(|(flag, value)| Some((flag, value.as_deref()?)));
-    let daemon = match chosen.filter(|_| args.via.is_none()) {
-        Some((flag, value)) if is_plain(value) => format!("{flag} {value} "),
-        Some((flag, value)) => {
-            return Err(Failure::usage(format!("{flag} {value:?} cannot be part of ssh's configuration"))
-                .hint("create a context for it, and name that with --context"));
-        }
-        None => String::new(),
-    };
+    let daemon = if args.via.is_some() { String::new() } else { daemon_flag(context, choice)? };
 
     // The first line break completes a file that lacks its last one.
     printer.text(format!(
@@ -60,18 +50,25 @@ Host *{HOST_SUFFIX}
     Ok(Exit::OK)
 }
 
-pub async fn proxy(cx: &Context, args: SessionProxyArgs) -> CommandResult {
-    // ssh ends its proxy with this signal. Dying of it would leave the connections to a remote daemon open, and their
-    // own ssh processes would keep the caller's standard error.
-    let mut hang_up = signal(SignalKind::hangup())?;
+/// Returns the flag that makes the entry lead to the same daemon whichever context is current later.
+fn daemon_flag(context: &str, choice: &DaemonSelection) -> Result<String, Failure> {
+    let of_variable = || contexts::env("HOIST_HOST").or_else(|| contexts::env("DOCKER_HOST"));
+    let host = choice.host.clone().or_else(|| of_variable().filter(|host| host.starts_with("ssh://")));
+    let (flag, value) = match &host {
+        _ if context != DEFAULT_CONTEXT => ("--context", context),
+        Some(host) => ("--host", host.as_str()),
+        None => return Ok(String::new()),
+    };
 
-    tokio::select! {
-        served = serve(cx, args) => served,
-        _ = hang_up.recv() => Ok(Exit::OK),
+    if value.contains(|c: char| c.is_control() || "'\"\\".contains(c)) {
+        return Err(Failure::usage(format!("{flag} {value:?} cannot be part of ssh's configuration"))
+            .hint("create a context for it, and name that with --context"));
     }
+    // ssh expands `%`, and then a shell runs the line.
+    Ok(format!("{flag} '{}' ", value.replace('%', "%%")))
 }
 
-async fn serve(cx: &Context, args: SessionProxyArgs) -> CommandResult {
+pub async fn proxy(cx: &Context, args: SessionProxyArgs) -> CommandResult {
     let name = args.session.strip_suffix(HOST_SUFFIX).unwrap_or(&args.session);
     let server = SshServer::on_standard_streams()?;
     let container = lifecycle::running(cx, name).await?;

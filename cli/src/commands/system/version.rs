@@ -6,7 +6,7 @@ use hoist_docker::{ApiVersion, DOCKER_VERSION};
 use hoist_proto::source::SourceCommit;
 
 use crate::{
-    CommandResult, Context, Exit,
+    CommandResult, Context, Edition, Exit,
     args::system::VersionArgs,
     format::{ApiObjectKind, inspect},
 };
@@ -42,6 +42,9 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
             arch()
         );
         out.push_str(&source_lines(&client));
+        if matches!(cx.edition, Edition::Client) {
+            out.push_str(" Edition:       client only\n");
+        }
 
         if failure.is_none() {
             out.push_str("\nServer: Hoist\n");
