@@ -63,6 +63,7 @@ fn ssh_entry_keeps_the_chosen_daemon() {
     assert_eq!(command(&["-H", "ssh://[fe80::1%eth0]"]), "hoist --host 'ssh://[fe80::1%%eth0]' session proxy %h");
 
     client(&host, &["context", "create", "lab", "--docker", "host=ssh://login"]).ok();
+    assert!(client(&host, &["__complete", "-c", "l"]).ok().starts_with("lab"));
     client(&host, &["context", "use", "lab"]).ok();
     assert_eq!(command(&[]), "hoist --context 'lab' session proxy %h");
 }

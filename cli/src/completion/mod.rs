@@ -57,8 +57,13 @@ pub fn print_candidates(
 
 /// Parses the flags before the command, which select the daemon.
 fn global(place: &CompletionPosition) -> Option<GlobalFlags> {
-    let words = std::iter::once("hoist".to_owned()).chain(place.flags.iter().cloned()).chain(["ps".to_owned()]);
-    Cli::try_parse_from(words).ok().map(|cli| cli.global)
+    let parse = |flags: &[String]| {
+        let words = std::iter::once("hoist").chain(flags.iter().map(String::as_str)).chain(["ps"]);
+        Cli::try_parse_from(words).ok().map(|cli| cli.global)
+    };
+
+    // The last flag has no value yet if that is what the user is typing.
+    parse(&place.flags).or_else(|| parse(place.flags.split_last()?.1))
 }
 
 /// Returns the directory in which to look for compose files.
