@@ -5,7 +5,7 @@
 //! - [`Compression`] and [`LayerCompressionOptions`] describe layers as they are sent or written.
 //!
 //! The image store and the builder share these types. The crate does not access files or registries: see `hoist-image`
-//! for both.
+//! and `hoist-registry`.
 #![forbid(unsafe_code)]
 
 mod config;
