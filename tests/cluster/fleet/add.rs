@@ -90,7 +90,11 @@ fn unfit_machines_get_specific_errors_while_the_others_are_added() {
     let membership = || fleet.machine("member").hoist("info -f '{{.Swarm.NodeID}} {{.Swarm.Cluster.ID}}'").ok();
     let membership_before = membership();
 
-    let errors = fleet.hoist(&format!("node add --yes --from /mnt/one {}", addresses(&joining))).fails(1);
+    let format = "--format '{{.Hostname}} {{.Result}}'";
+    let adding = fleet.hoist(&format!("node add --yes --from /mnt/one {format} {}", addresses(&joining)));
+    assert!(adding.stdout.contains("good added\n") && adding.stdout.contains("muted failed\n"), "{adding:?}");
+
+    let errors = adding.fails(1);
     assert_reported(&errors, "walled", "2377");
     assert_reported(&errors, "foreign", "riscv64");
     assert_reported(&errors, "reinstalled", "host key has changed");

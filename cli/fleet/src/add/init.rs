@@ -85,7 +85,6 @@ impl NewCluster {
         }
         Ok(AddedNode {
             id,
-            hostname: candidate.survey.hostname,
             role: NodeRole::Manager,
             is_new: !self.has_context || candidate.membership == Membership::Outside,
         })

@@ -32,7 +32,6 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(180);
 #[derive(Debug)]
 pub(super) struct AddedNode {
     pub(super) id: String,
-    pub(super) hostname: String,
     pub(super) role: NodeRole,
     /// False if an earlier command has completed its addition.
     pub(super) is_new: bool,
@@ -78,7 +77,7 @@ pub(super) async fn join(
             return Err(AddError::NotPromoted);
         }
     }
-    Ok(AddedNode { id, hostname: candidate.survey.hostname, role, is_new: is_unfinished })
+    Ok(AddedNode { id, role, is_new: is_unfinished })
 }
 
 /// Returns the new node's id.

@@ -54,13 +54,16 @@ pub async fn run(cx: &Context, args: AddArgs) -> CommandResult {
     }
     prompt::confirm_plan(cx, args.yes)?;
 
+    let hostname = |candidate: &Candidate| candidate.survey.hostname.clone();
+    let hostnames: Vec<_> = candidates.iter().map(|entry| entry.as_ref().map(hostname).unwrap_or_default()).collect();
+
     let adding = Progress::show(cx.printer, "Adding", async |progress| {
         let needs_release = candidates.iter().flatten().any(|candidate| candidate.software != Software::Keep);
         let release = if needs_release { Some(source.load(options.role, progress).await?) } else { None };
         Ok::<_, Failure>(add_all(cx, candidates, &options, &destination, release.as_ref(), progress).await)
     });
     let results = prompt::interruptible(adding).await?;
-    report::print_results(cx, &args, &options, &results)
+    report::print_results(cx, &args, &options, &hostnames, &results)
 }
 
 async fn examine_all(

@@ -94,23 +94,25 @@ fn planned_steps(
     steps
 }
 
+/// A machine that was refused before the plan has an empty entry in `hostnames`.
 pub(super) fn print_results(
     cx: &Context,
     args: &AddArgs,
     options: &AddOptions,
+    hostnames: &[String],
     results: &[Result<AddedNode, AddError>],
 ) -> CommandResult {
-    let row = |(address, result): (&SshHost, &Result<AddedNode, AddError>)| {
+    let row = |((address, hostname), result): ((&SshHost, &String), &Result<AddedNode, AddError>)| {
         let node = result.as_ref().ok();
         ListRow::new()
             .set("Address", address.to_string())
             .set("ID", node.map_or("", |node| &node.id))
-            .set("Hostname", node.map_or("", |node| &node.hostname))
+            .set("Hostname", hostname.as_str())
             .set("Role", node.map(|node| node.role.to_string()).unwrap_or_default())
             .set("Result", node.map_or("failed", |node| if node.is_new { "added" } else { "added before" }))
             .set("Error", result.as_ref().err().map(ToString::to_string).unwrap_or_default())
     };
-    let rows = options.addresses.iter().zip(results).map(row).collect();
+    let rows = options.addresses.iter().zip(hostnames).zip(results).map(row).collect();
     RESULTS.print(cx.printer, args.format.format.as_deref(), false, true, rows)?;
 
     let exit = print_errors(cx, options, results);
