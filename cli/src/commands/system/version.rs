@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use hoist_docker::{ApiVersion, DOCKER_VERSION};
+use hoist_oci::Platform;
 use hoist_proto::source::SourceCommit;
 
 use crate::{
@@ -36,10 +37,9 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
         }
     } else {
         let mut out = format!(
-            "Client: Hoist\n Version:       {}\n OS/Arch:       {}/{}\n",
-            DOCKER_VERSION,
-            std::env::consts::OS,
-            arch()
+            "Client: Hoist\n Version:       {DOCKER_VERSION}\n OS/Arch:       {}/{}\n",
+            text(&client["Os"]),
+            text(&client["Arch"])
         );
         out.push_str(&source_lines(&client));
         if matches!(cx.edition, Edition::Client) {
@@ -82,14 +82,16 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
 pub fn client(cx: &Context) -> Value {
     let newest = ApiVersion::NEWEST.to_string();
     let commit = SourceCommit::current();
+    let platform = Platform::new(std::env::consts::OS, std::env::consts::ARCH);
+
     json!({
         "Version": DOCKER_VERSION,
         "ApiVersion": newest,
         "DefaultAPIVersion": newest,
         "GitCommit": commit.id,
         "GoVersion": "",
-        "Os": std::env::consts::OS,
-        "Arch": arch(),
+        "Os": platform.os,
+        "Arch": platform.architecture,
         "BuildTime": commit.time,
         "Context": cx.name,
     })
@@ -103,13 +105,4 @@ fn source_lines(version: &Value) -> String {
 
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
-}
-
-/// Returns the architecture's name as used in images.
-fn arch() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
