@@ -67,3 +67,16 @@ fn ssh_entry_keeps_the_chosen_daemon() {
     client(&host, &["context", "use", "lab"]).ok();
     assert_eq!(command(&[]), "hoist --context 'lab' session proxy %h");
 }
+
+#[test]
+fn far_end_of_ssh_reports_a_daemon_that_hangs_between_two_requests() {
+    let host = TestHost::new();
+    let script = r#"trap 'kill -CONT "$1"' EXIT
+        ping() { printf 'GET /_ping HTTP/1.1\r\nHost: hoist\r\n\r\n'; }
+        { ping; until grep -qs OK answers; do sleep 0.1; done; kill -STOP "$1"; ping; } |
+            timeout 200 "$0" system dial-stdio >answers"#;
+
+    let daemon = host.daemon_pid().to_string();
+    let error = host.other("bash", &["-c", script, client_binary().to_str().unwrap(), &daemon]).fails(1);
+    assert!(error.contains("does not answer"), "{error}");
+}

@@ -87,6 +87,11 @@ fn check_connections_end_with_the_command(laptop: &ClientLaptop) {
     );
     laptop.admin(&killed).ok();
     assert!(wait_until(|| laptop.ann(count).stdout == "0\n"));
+
+    // Each row takes a connection, and sshd drops logins while ten others are under way.
+    let rows = laptop.admin("hoist stats --no-stream --format '{{.Name}}' $(yes quiet | head -n 30)").ok();
+    assert_eq!(rows, "quiet\n".repeat(30));
+
     laptop.admin("hoist rm -f quiet").ok();
 }
 

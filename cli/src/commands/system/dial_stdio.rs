@@ -1,7 +1,10 @@
 //! `hoist system dial-stdio`
 
+use std::cell::Cell;
+
 use rustix::event::{PollFd, PollFlags, poll};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio_util::io::InspectReader;
 
 use crate::{CommandResult, Context, Exit, client::LIVENESS_CHECK_DELAY};
 
@@ -9,35 +12,44 @@ use crate::{CommandResult, Context, Exit, client::LIVENESS_CHECK_DELAY};
 pub async fn run(cx: &Context) -> CommandResult {
     let (reader, writer) = tokio::io::split(cx.client.open().await?);
 
+    let is_unanswered = Cell::new(false);
+    let requests = InspectReader::new(tokio::io::stdin(), |_| is_unanswered.set(true));
+    let responses = InspectReader::new(reader, |_| is_unanswered.set(false));
+
     tokio::select! {
-        forwarded = forward_responses(cx, reader) => forwarded,
-        () = forward_requests(writer) => Ok(Exit::OK),
+        forwarded = forward_responses(responses) => forwarded,
+        () = forward_requests(requests, writer) => Ok(Exit::OK),
+        hung = watch_daemon(cx, &is_unanswered) => hung,
     }
 }
 
-async fn forward_responses(cx: &Context, daemon: impl AsyncRead + Unpin) -> CommandResult {
-    // The client cannot tell a daemon that hangs from a long request without another login.
-    let mut daemon = BufReader::new(daemon);
-    if tokio::time::timeout(LIVENESS_CHECK_DELAY, daemon.fill_buf()).await.is_err() {
-        tokio::select! {
-            _ = daemon.fill_buf() => {}
-            alive = cx.client.check_alive() => alive?,
-        }
-    }
+async fn forward_responses(mut daemon: impl AsyncRead + Unpin) -> CommandResult {
+    let mut client = tokio::io::stdout();
 
-    tokio::io::copy(&mut daemon, &mut tokio::io::stdout()).await?;
-    tokio::io::stdout().flush().await?;
+    tokio::io::copy(&mut daemon, &mut client).await?;
+    client.flush().await?;
     Ok(Exit::OK)
 }
 
 /// Returns once the client is gone. The end of its input does not show that: it may still wait for a response.
-async fn forward_requests(mut daemon: impl AsyncWrite + Unpin) {
-    let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut daemon).await;
+async fn forward_requests(mut client: impl AsyncRead + Unpin, mut daemon: impl AsyncWrite + Unpin) {
+    let _ = tokio::io::copy(&mut client, &mut daemon).await;
     let _ = daemon.shutdown().await;
 
     // Without any event to wait for, this only returns when nobody reads the output any more.
     let wait = || rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&std::io::stdout(), PollFlags::empty())], None));
     if hoist_toolbox::blocking(wait).await.is_err() {
         std::future::pending().await
+    }
+}
+
+/// Fails if the daemon hangs. The client cannot tell that from a long request without another login.
+async fn watch_daemon(cx: &Context, is_unanswered: &Cell<bool>) -> CommandResult {
+    loop {
+        tokio::time::sleep(LIVENESS_CHECK_DELAY).await;
+
+        if is_unanswered.take() {
+            cx.client.check_alive().await?;
+        }
     }
 }
