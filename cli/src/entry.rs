@@ -11,7 +11,10 @@ use clap::{
     CommandFactory, FromArgMatches,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use hoist_cli_base::edition::{Edition, EmbeddedProgram, MachineCommand};
+use hoist_cli_base::{
+    edition::{Edition, EmbeddedProgram, MachineCommand},
+    interrupts::unless_given_up,
+};
 use hoist_toolbox::{parse_bool, suggest};
 
 use super::{
@@ -148,7 +151,7 @@ fn run(args: Vec<OsString>, edition: Edition, printer: Printer) -> CommandResult
             let name = contexts::current(&choice(&global), &ContextStore::in_config_dir(&config_dir))?;
             let context = Context { edition, printer, client, name, config_dir, proxies };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let outcome = runtime.block_on(commands::dispatch(&context, command));
+            let outcome = runtime.block_on(unless_given_up(&context.client, commands::dispatch(&context, command)));
             // A pending read of standard input must not delay the exit.
             runtime.shutdown_background();
             if let Some(warning) = context.client.gaps().leader_warning() {

@@ -1,6 +1,6 @@
 //! The client without the daemon, as far as it needs no cluster. `tests/cluster/gpu_lab/client.rs` has the rest.
 
-use crate::support::{CommandOutput, TestHost, client_binary, run};
+use crate::support::{CommandOutput, HOIST, TestHost, client_binary, run};
 
 fn client(host: &TestHost, words: &[&str]) -> CommandOutput {
     let mut command = host.command(client_binary().to_str().unwrap());
@@ -79,4 +79,28 @@ fn far_end_of_ssh_reports_a_daemon_that_hangs_between_two_requests() {
     let daemon = host.daemon_pid().to_string();
     let error = host.other("bash", &["-c", script, client_binary().to_str().unwrap(), &daemon]).fails(1);
     assert!(error.contains("does not answer"), "{error}");
+}
+
+#[test]
+fn repeated_ctrl_c_ends_a_command_whose_daemon_hangs() {
+    let host = TestHost::new();
+    host.busybox();
+    host.write("shop/compose.yaml", "services: { web: { image: busybox, command: sh -c 'echo ready; sleep 600' } }");
+
+    let script = r#"trap 'kill -CONT "$1"' EXIT; rm -f shown; set -m
+        "$0" "${@:2}" >shown &
+        for _ in $(seq 1200); do grep -qs ready shown && break; sleep 0.1; done
+        kill -STOP "$1"
+        for _ in 1 2 3 4 5; do kill -INT $!; sleep 0.3; done
+        wait $!"#;
+    let daemon = host.daemon_pid().to_string();
+    let work = ["busybox", "sh", "-c", "echo ready; exec sleep 600"];
+
+    for command in [&["run", "--init"][..], &["job", "run"], &["compose", "-f", "shop/compose.yaml", "up"]] {
+        let program: &[&str] = if command.contains(&"run") { &work } else { &[] };
+        let words = [&["-c", script, HOIST, &daemon], command, program].concat();
+
+        let error = host.other("bash", &words).fails(130);
+        assert!(error.contains("does not answer") && error.contains("may still run"), "{command:?}: {error}");
+    }
 }

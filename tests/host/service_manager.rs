@@ -158,28 +158,61 @@ fn activated_socket_is_accessible_to_the_group() {
     assert!(socket.exists(), "it is the service manager's");
 }
 
-#[test]
-fn a_daemon_is_reached_by_ssh() {
-    let host = TestHost::new();
-    host.busybox();
-    // The other machine is this one: the arguments after its name are the command for its shell.
+/// Returns a PATH whose ssh runs its command on this machine, with further variables, and notes it in `ssh.log`.
+fn fake_ssh(host: &TestHost, variables: &str) -> String {
     let log = host.path().join("ssh.log");
     let far = host.path().join("far");
     fs::create_dir(&far).unwrap();
     for name in ["hoist", "docker"] {
         std::os::unix::fs::symlink(HOIST, far.join(name)).unwrap();
     }
-    let there = format!("HOIST_HOST={} PATH={}:$PATH", host.docker_host(), far.display());
+
+    let there = format!("{variables} PATH={}:$PATH", far.display());
     let skip = "while [ \"$1\" != -- ]; do shift; done; shift 2";
-    let ssh = format!("echo \"$*\" >> {}\n{skip}\nexport {there}\nexec sh -c \"$*\"", log.display());
-    let path = script(&host, "ssh", &ssh);
+    script(host, "ssh", &format!("echo \"$*\" >> {}\n{skip}\nexport {there}\nexec sh -c \"$*\"", log.display()))
+}
+
+#[test]
+fn stream_that_reconnects_over_ssh_starts_no_daemon() {
+    let mut host = TestHost::new();
+    host.busybox();
+    host.hoist(&["run", "-d", "--init", "--name", "web", "busybox", "sh", "-c", "echo ready; sleep 600"]).ok();
+
+    let roots = format!("HOIST_DATA_ROOT={} HOIST_RUN_ROOT={}", host.data_root().display(), host.run_root().display());
+    let mut follow = host.command("sh");
+    follow.env("PATH", fake_ssh(&host, &roots)).env_remove("HOIST_HOST");
+    follow.args(["-c", r#"exec timeout 120 "$0" -H ssh://node1 logs -f web >followed 2>said"#, HOIST]);
+    let mut following = follow.spawn().unwrap();
+
+    let dir = host.path().to_owned();
+    let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
+    assert!(wait_until(|| read("followed") == "ready\n"));
+
+    host.kill_daemon();
+    let logins = read("ssh.log").lines().count();
+    assert!(wait_until(|| read("ssh.log").lines().count() >= logins + 3));
+    assert!(host.hoist(&["ps"]).fails(1).contains("cannot connect"));
+
+    host.start_daemon();
+    host.hoist(&["stop", "web"]).ok();
+    assert!(following.wait().unwrap().success(), "{}", read("said"));
+    assert_eq!(read("said"), "WARNING: the log of web was interrupted; reconnecting\n");
+}
+
+#[test]
+fn a_daemon_is_reached_by_ssh() {
+    let host = TestHost::new();
+    host.busybox();
+    let log = host.path().join("ssh.log");
+    let path = fake_ssh(&host, &format!("HOIST_HOST={}", host.docker_host()));
     let from_afar = |args: &[&str]| {
         let mut command = host.command(HOIST);
         run(command.env("PATH", &path).env_remove("HOIST_HOST").args(args))
     };
     let host_name = "ssh://ann@node1:2222";
     assert_eq!(from_afar(&["-H", host_name, "run", "--rm", "busybox", "echo", "hello"]).ok(), "hello\n");
-    assert!(fs::read_to_string(&log).unwrap().starts_with("-o ConnectTimeout=30 -T -l ann -p 2222 -- node1 sh -c "));
+    let login = "-o ServerAliveInterval=15 -o ConnectTimeout=30 -T -l ann -p 2222 -- node1 sh -c ";
+    assert!(fs::read_to_string(&log).unwrap().starts_with(login));
     from_afar(&["context", "create", "far", "--docker", "host=ssh://node1"]).ok();
     assert!(from_afar(&["-c", "far", "images"]).ok().contains("busybox"));
     host.write("ssh.log", "");

@@ -31,6 +31,9 @@ pub enum SystemCommand {
         /// Select the socket as the commands for the job queue do
         #[arg(long)]
         queue: bool,
+        /// If no daemon is running, fail without a message instead of starting one
+        #[arg(long, env = "HOIST_DIAL_NO_START")]
+        no_start: bool,
     },
 }
 

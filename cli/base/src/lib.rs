@@ -6,7 +6,7 @@
 //! - [`printer`] writes data to standard output and messages to standard error; [`format`] has tables and Go templates.
 //! - [`escape`] makes untrusted text safe for terminals; [`credentials`] reads registry credentials in Docker's format.
 //! - [`contexts`] manages named daemons; [`each`] runs a command for several objects.
-//! - [`follow`] carries logs and waits across restarts of daemons.
+//! - [`follow`] carries logs and waits across restarts of daemons; [`interrupts`] ends a command whose daemon hangs.
 //! - [`plugins`] finds the plugins of Docker's command line; [`log_history`] reads the logs of services from all nodes.
 //! - [`progress`] shows live progress; [`failure`] defines errors with hints and an exit code.
 
@@ -22,6 +22,7 @@ pub mod escape;
 pub mod failure;
 pub mod follow;
 pub mod format;
+pub mod interrupts;
 pub mod log_history;
 pub mod plugins;
 pub mod printer;

@@ -74,7 +74,7 @@ pub fn is_for_queue(command: &Command) -> bool {
             | C::Sshare(_)
             | C::Seff(_)
             | C::Scontrol(_)
-            | C::System { command: SystemCommand::DialStdio { queue: true } }
+            | C::System { command: SystemCommand::DialStdio { queue: true, .. } }
     )
 }
 
@@ -344,7 +344,7 @@ async fn on_system(cx: &Context, command: SystemCommand) -> CommandResult {
         C::Events(args) => system::events::run(cx, args).await,
         C::Info(args) => system::info::run(cx, args).await,
         C::Prune(args) => system::prune::run(cx, args).await,
-        C::DialStdio { .. } => system::dial_stdio::run(cx).await,
+        C::DialStdio { no_start, .. } => system::dial_stdio::run(cx, no_start).await,
     }
 }
 

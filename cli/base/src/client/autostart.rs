@@ -17,6 +17,8 @@ pub const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) enum WhenAbsent {
     Fail,
     Start(Arc<dyn Autostart>),
+    /// Over SSH, the other machine does what a command there would do.
+    StartThere,
     /// This binary has no daemon, and the user has chosen none.
     AskForContext,
 }

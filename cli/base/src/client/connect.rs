@@ -17,12 +17,14 @@ use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
+    sync::Notify,
 };
 
 use super::{
     Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles,
     autostart::{DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME, WhenAbsent},
     early_response::EarlyResponseStream,
+    ssh::DialOptions,
     unit,
 };
 use crate::printer::Printer;
@@ -59,21 +61,25 @@ pub struct Client {
     kept: Arc<Mutex<Vec<KeptConnection>>>,
     /// What a daemon on another machine has said of itself.
     platform: Arc<OnceLock<Platform>>,
+    pub(super) responses: Arc<Notify>,
 }
 
 impl Client {
-    /// Creates a client for a daemon that must be running.
+    /// Creates a client for a daemon that must be running, unless a login over SSH can start it.
     pub fn new(host: DaemonHost) -> Self {
+        let when_absent = if matches!(host, DaemonHost::Ssh(_)) { WhenAbsent::StartThere } else { WhenAbsent::Fail };
+
         Self {
             host,
             tls: None,
-            when_absent: WhenAbsent::Fail,
+            when_absent,
             for_queue: false,
             headers: Vec::new(),
             trace: None,
             gaps: Arc::default(),
             kept: Arc::default(),
             platform: Arc::default(),
+            responses: Arc::default(),
         }
     }
 
@@ -128,14 +134,14 @@ impl Client {
     pub fn autostart(&self) -> Option<&dyn Autostart> {
         match &self.when_absent {
             WhenAbsent::Start(autostart) => Some(autostart.as_ref()),
-            WhenAbsent::Fail | WhenAbsent::AskForContext => None,
+            WhenAbsent::Fail | WhenAbsent::StartThere | WhenAbsent::AskForContext => None,
         }
     }
 
     /// Returns a client for the same daemon that does not start it.
     pub fn without_autostart(&self) -> Self {
         match self.when_absent {
-            WhenAbsent::Start(_) => Self { when_absent: WhenAbsent::Fail, ..self.clone() },
+            WhenAbsent::Start(_) | WhenAbsent::StartThere => Self { when_absent: WhenAbsent::Fail, ..self.clone() },
             WhenAbsent::Fail | WhenAbsent::AskForContext => self.clone(),
         }
     }
@@ -158,6 +164,11 @@ impl Client {
     /// machine's.
     pub fn platform(&self) -> Platform {
         self.platform.get().cloned().unwrap_or_else(Platform::host)
+    }
+
+    /// Waits until the daemon begins to answer any request of this command.
+    pub(crate) async fn next_response(&self) {
+        self.responses.notified().await;
     }
 
     pub fn host(&self) -> &DaemonHost {
@@ -227,7 +238,7 @@ impl Client {
         let stream = match self.dial().await {
             Err(err) if matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
                 match &self.when_absent {
-                    WhenAbsent::Fail => Err(err),
+                    WhenAbsent::Fail | WhenAbsent::StartThere => Err(err),
                     WhenAbsent::AskForContext => return Err(ClientError::NoContext),
                     WhenAbsent::Start(autostart) => {
                         autostart.start()?;
@@ -299,7 +310,10 @@ impl Client {
         Ok(match &self.host {
             DaemonHost::Unix(path) => Box::pin(self.dial_socket(path).await?),
             DaemonHost::Tcp(address) => Box::pin(TcpStream::connect(address).await?),
-            DaemonHost::Ssh(host) => Box::pin(host.connect(self.for_queue).await?),
+            DaemonHost::Ssh(host) => {
+                let may_start = matches!(self.when_absent, WhenAbsent::StartThere);
+                Box::pin(host.connect(DialOptions { for_queue: self.for_queue, may_start }).await?)
+            }
         })
     }
 

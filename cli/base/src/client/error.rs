@@ -97,7 +97,10 @@ impl ClientError {
             ],
             Self::UnitStart { .. } => vec!["see its log: journalctl -u hoist".to_owned()],
             Self::Silent { .. } => {
-                vec!["see \"systemctl status hoist\" and its log: journalctl -u hoist".to_owned()]
+                vec![
+                    "see \"systemctl status hoist\" and its log: journalctl -u hoist".to_owned(),
+                    "a daemon that a command has started logs to daemon.log beside its socket".to_owned(),
+                ]
             }
             Self::Start { log, .. } => vec![format!("see its log: {}", log.display())],
             _ => Vec::new(),

@@ -143,6 +143,7 @@ impl<'a> DaemonRequest<'a> {
         };
         let response = answer.map_err(|err| self.client.no_response_error(err))?;
         self.client.keep(sender);
+        self.client.responses.notify_waiters();
         self.client.gaps.lock().unwrap_or_else(PoisonError::into_inner).note(response.headers());
         let status = response.status();
         if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS || status == StatusCode::NOT_MODIFIED {

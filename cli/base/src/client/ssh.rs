@@ -7,6 +7,18 @@ use super::ssh_stream::SshStream;
 /// The subcommand that connects its standard streams to the daemon's socket. Both `hoist` and `docker` have it.
 const DIAL_STDIO_COMMAND: &str = "system dial-stdio";
 
+/// With ssh's three tries, this ends a connection that has died silently after about a minute.
+const KEEP_ALIVE_OPTION: &str = "ServerAliveInterval=15";
+
+/// What the other machine is asked to do.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DialOptions {
+    /// Use the socket that commands for jobs use there.
+    pub(super) for_queue: bool,
+    /// Start the daemon if none is running.
+    pub(super) may_start: bool,
+}
+
 /// The address of a daemon: `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SshHost {
@@ -53,12 +65,12 @@ impl SshHost {
         Ok(Self { user: user.map(str::to_owned), host: host.to_owned(), port, socket })
     }
 
-    /// Opens a connection to the daemon, or with `for_queue` to the socket that commands for jobs use on that machine.
+    /// Opens a connection to the daemon.
     ///
     /// # Errors
     /// Returns an error if `ssh` cannot be started.
-    pub async fn connect(&self, for_queue: bool) -> io::Result<SshStream> {
-        SshStream::open(self.arguments(for_queue)).await
+    pub(super) async fn connect(&self, options: DialOptions) -> io::Result<SshStream> {
+        SshStream::open(self.arguments(options)).await
     }
 
     /// Returns the path of the daemon's socket, if the address has one.
@@ -84,7 +96,7 @@ impl SshHost {
         all
     }
 
-    fn arguments(&self, for_queue: bool) -> Vec<String> {
+    fn arguments(&self, options: DialOptions) -> Vec<String> {
         let host = match &self.socket {
             Some(path) => format!("--host {} ", quoted(&format!("unix://{path}"))),
             None => String::new(),
@@ -92,14 +104,20 @@ impl SshHost {
         let dial = format!("{host}{DIAL_STDIO_COMMAND}");
         let mut join =
             format!("if command -v hoist >/dev/null 2>&1; then exec hoist {dial}; else exec docker {dial}; fi");
-        if for_queue {
+        if options.for_queue {
             // Earlier releases do not have the flag.
             join = format!(
                 "hoist {DIAL_STDIO_COMMAND} --queue --help >/dev/null 2>&1 && exec hoist {dial} --queue; {join}"
             );
         }
+        if !options.may_start {
+            // Docker and earlier releases ignore a variable, but would refuse a flag.
+            join = format!("export HOIST_DIAL_NO_START=true; {join}");
+        }
+
         // The user's login shell on the remote machine is unknown, so use a form that every shell understands.
-        let mut all = self.login_arguments();
+        let mut all = vec!["-o".to_owned(), KEEP_ALIVE_OPTION.to_owned()];
+        all.extend(self.login_arguments());
         all.push(format!("sh -c {}", quoted(&join)));
         all
     }

@@ -6,6 +6,8 @@ use tokio::{
     sync::mpsc,
 };
 
+use crate::interrupts;
+
 /// A signal's name in Docker's API, and its number.
 pub type NamedSignal = (&'static str, i32);
 
@@ -29,7 +31,7 @@ pub const TERMINATING_SIGNALS: [NamedSignal; 4] = [("HUP", 1), ("INT", 2), ("QUI
 pub fn catch(signals: &'static [NamedSignal]) -> std::io::Result<mpsc::UnboundedReceiver<NamedSignal>> {
     let (sender, receiver) = mpsc::unbounded_channel();
     for &(name, number) in signals {
-        let mut stream = signal(SignalKind::from_raw(number))?;
+        let mut stream = interrupts::catch(SignalKind::from_raw(number))?;
         let sender = sender.clone();
         tokio::spawn(async move { while stream.recv().await.is_some() && sender.send((name, number)).is_ok() {} });
     }

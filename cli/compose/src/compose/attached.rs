@@ -6,11 +6,12 @@ use hoist_cli_base::{
     CommandResult, Context, Exit,
     client::{DaemonRequest, path_segment},
     failure::Failure,
+    interrupts,
 };
 use hoist_cli_engine::unresponsive::StopTimer;
 use hoist_compose::model::{DependencyCondition, Project};
 use hoist_proto::spec::StopOptions;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind};
 
 use super::{
     args::ProjectArgs,
@@ -93,7 +94,10 @@ pub struct ShutdownSignals {
 impl ShutdownSignals {
     /// Installs handlers for the signals, so that they no longer terminate the process.
     pub fn catch() -> std::io::Result<Self> {
-        Ok(Self { interrupts: signal(SignalKind::interrupt())?, terminations: signal(SignalKind::terminate())? })
+        Ok(Self {
+            interrupts: interrupts::catch(SignalKind::interrupt())?,
+            terminations: interrupts::catch(SignalKind::terminate())?,
+        })
     }
 
     pub async fn next(&mut self) {

@@ -2,7 +2,8 @@
 
 use std::{future::poll_fn, io, process::Command, task::Poll};
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use hoist_cli_base::interrupts;
+use tokio::signal::unix::{Signal, SignalKind};
 
 #[derive(Debug, Clone, Copy)]
 pub enum CaughtSignal {
@@ -28,7 +29,11 @@ impl JobSignals {
         if !is_under_nohup() {
             kinds.push((SignalKind::hangup(), CaughtSignal::End { code: 129 }));
         }
-        kinds.into_iter().map(|(kind, meaning)| Ok((signal(kind)?, meaning))).collect::<Result<_, _>>().map(Self)
+        kinds
+            .into_iter()
+            .map(|(kind, meaning)| Ok((interrupts::catch(kind)?, meaning)))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     pub async fn next(&mut self) -> CaughtSignal {

@@ -6,11 +6,20 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_util::io::InspectReader;
 
-use crate::{CommandResult, Context, Exit, client::LIVENESS_CHECK_DELAY};
+use crate::{
+    CommandResult, Context, Exit,
+    client::{ClientError, LIVENESS_CHECK_DELAY},
+};
 
 /// Connects standard input and output to the daemon's socket, for a client at the other end of an SSH connection.
-pub async fn run(cx: &Context) -> CommandResult {
-    let (reader, writer) = tokio::io::split(cx.client.open().await?);
+pub async fn run(cx: &Context, no_start: bool) -> CommandResult {
+    let client = if no_start { cx.client.without_autostart() } else { cx.client.clone() };
+    let connection = match client.open().await {
+        // The other end tries again and again, and reports the outage once.
+        Err(ClientError::Connect { .. }) if no_start => return Ok(Exit::FAILED),
+        opened => opened?,
+    };
+    let (reader, writer) = tokio::io::split(connection);
 
     let is_unanswered = Cell::new(false);
     let requests = InspectReader::new(tokio::io::stdin(), |_| is_unanswered.set(true));
