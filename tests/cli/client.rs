@@ -2,6 +2,13 @@
 
 use crate::support::{CommandOutput, HOIST, TestHost, client_binary, run};
 
+/// Begins a script whose `freeze` stops the daemon `$1` until the script ends. Its threads do not stop at once.
+const FREEZER: &str = r#"daemon=$1; trap 'kill -CONT $daemon' EXIT
+    freeze() {
+        kill -STOP $daemon
+        for _ in $(seq 1200); do grep -qs '^State:.[RSD]' /proc/$daemon/task/*/status || break; sleep 0.1; done
+    }"#;
+
 fn client(host: &TestHost, words: &[&str]) -> CommandOutput {
     let mut command = host.command(client_binary().to_str().unwrap());
     run(command.env_remove("HOIST_HOST").env("HOIST_RUN_ROOT", host.run_root()).args(words))
@@ -71,13 +78,13 @@ fn ssh_entry_keeps_the_chosen_daemon() {
 #[test]
 fn far_end_of_ssh_reports_a_daemon_that_hangs_between_two_requests() {
     let host = TestHost::new();
-    let script = r#"trap 'kill -CONT "$1"' EXIT
-        ping() { printf 'GET /_ping HTTP/1.1\r\nHost: hoist\r\n\r\n'; }
-        { ping; until grep -qs OK answers; do sleep 0.1; done; kill -STOP "$1"; ping; } |
+    let script = r#"ping() { printf 'GET /_ping HTTP/1.1\r\nHost: hoist\r\n\r\n'; }
+        { ping; until grep -qs OK answers; do sleep 0.1; done; freeze; ping; } |
             timeout 200 "$0" system dial-stdio >answers"#;
+    let script = format!("{FREEZER}\n{script}");
 
     let daemon = host.daemon_pid().to_string();
-    let error = host.other("bash", &["-c", script, client_binary().to_str().unwrap(), &daemon]).fails(1);
+    let error = host.other("bash", &["-c", &script, client_binary().to_str().unwrap(), &daemon]).fails(1);
     assert!(error.contains("does not answer"), "{error}");
 }
 
@@ -87,18 +94,20 @@ fn repeated_ctrl_c_ends_a_command_whose_daemon_hangs() {
     host.busybox();
     host.write("shop/compose.yaml", "services: { web: { image: busybox, command: sh -c 'echo ready; sleep 600' } }");
 
-    let script = r#"trap 'kill -CONT "$1"' EXIT; rm -f shown; set -m
+    let script = r#"rm -f shown; set -m
         "$0" "${@:2}" >shown &
         for _ in $(seq 1200); do grep -qs ready shown && break; sleep 0.1; done
-        kill -STOP "$1"
+        freeze
         for _ in 1 2 3 4 5; do kill -INT $!; sleep 0.3; done
         wait $!"#;
+    let script = format!("{FREEZER}\n{script}");
+
     let daemon = host.daemon_pid().to_string();
     let work = ["busybox", "sh", "-c", "echo ready; exec sleep 600"];
 
     for command in [&["run", "--init"][..], &["job", "run"], &["compose", "-f", "shop/compose.yaml", "up"]] {
         let program: &[&str] = if command.contains(&"run") { &work } else { &[] };
-        let words = [&["-c", script, HOIST, &daemon], command, program].concat();
+        let words = [&["-c", &script, HOIST, &daemon], command, program].concat();
 
         let error = host.other("bash", &words).fails(130);
         assert!(error.contains("does not answer") && error.contains("may still run"), "{command:?}: {error}");
