@@ -183,6 +183,10 @@ async fn serve(
     hoist_api::usage::start_recording(&components.state);
     hoist_api::sweep_deleted_volumes(&components.state);
     let mut servers = tokio::task::JoinSet::new();
+    servers.spawn_on(
+        hoist_api::access::keep_endpoint(components.state.clone(), router.clone(), roots.run.clone()),
+        requests,
+    );
     if let Some(listener) = metrics {
         servers.spawn_on(listener.serve(components.state.clone(), stop.clone()), requests);
     }

@@ -1,12 +1,17 @@
-//! Identifies the client of a connection.
+//! Identifies the client of a connection, and the caller of a request.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, net::IpAddr, sync::Arc};
 
 use axum::{
     extract::FromRequestParts,
     http::{Extensions, HeaderMap, HeaderValue, Request, Uri, request::Parts},
 };
-use hoist_proto::spec::{QueueCaller, RunAs};
+use hoist_proto::{
+    id::TokenId,
+    spec::{AccessUser, QueueCaller, RunAs},
+};
+use hoist_timeline::Entry;
+use hoist_toolbox::json;
 use tokio::net::UnixStream;
 
 use super::{stream::connection::ClientSocket, user_database};
@@ -18,46 +23,89 @@ const CALLER_UID_HEADER: &str = "hoist-caller-uid";
 const CALLER_GROUPS_HEADER: &str = "hoist-caller-groups";
 /// The header with the name under which the first node has recorded the request. It grants nothing.
 const CALLER_NAME_HEADER: &str = "hoist-caller-name";
-/// The prefix of paths of an unprivileged caller's requests when a node forwards them. A node whose version does not
-/// know unprivileged callers has no such path, so it cannot mistake the request for one of root's.
-const UNPRIVILEGED_PATH_PREFIX: &str = "/hoist/v1/unprivileged";
+/// The header with a member's name and groups, as JSON.
+const CALLER_MEMBER_HEADER: &str = "hoist-caller-member";
 
-/// The client of a connection, as reported by the kernel.
+/// The user and group of a caller whom the forwarding node does not name.
+const NOBODY_ID: u32 = 65_534;
+
+/// Who makes a request. There is no default: one that nothing vouches for is [`Self::Anonymous`].
+#[derive(Debug, Clone)]
+pub enum ClientIdentity {
+    /// A client of the endpoint that has shown no token.
+    Anonymous { address: Option<IpAddr> },
+    /// A connection from another node, each of whose requests names its caller.
+    Node,
+    /// Root, the socket's group, a client with a certificate, an admin of the access rules, or the daemon itself.
+    Admin(Caller),
+    /// A Unix account, which may use the queue as itself. On a manager, the access rules may make it a member.
+    Account(Caller, Arc<RunAs>),
+    /// A user whose rights the access rules decide.
+    Member(Caller, Arc<AccessUser>),
+}
+
+/// What is known about a caller. None of it grants anything.
 #[derive(Debug, Clone, Default)]
-pub struct ClientIdentity {
-    /// The uid of a client on the unix socket; root for clients with a certificate from the daemon's authority.
-    uid: Option<u32>,
-    /// Whether the client is another manager, which names the caller in its requests.
-    speaks_for_others: bool,
-    /// Set for users who may only use the queue, and only as themselves.
-    run_as: Option<Arc<RunAs>>,
-    /// The name with which a user has signed in to the dashboard, or which the forwarding node knows them by.
-    person: Option<Arc<str>>,
+pub struct Caller {
+    /// That of a client on a unix socket; root's for a client with a certificate.
+    pub(crate) uid: Option<u32>,
+    /// The name of a token or of the dashboard's user, or that by which the forwarding node knows them.
+    pub(crate) person: Option<Arc<str>>,
+    pub(crate) token: Option<TokenId>,
+    pub(crate) address: Option<IpAddr>,
     /// Set once the caller has been looked up. A command inside a job acts as the job's owner.
     identified: Option<Arc<QueueCaller>>,
+    is_forwarded: bool,
     /// Whether another node has recorded the request on the timeline, or has made it without a user.
     is_accounted_for: bool,
 }
 
-/// Marks a request that arrived under [`UNPRIVILEGED_PATH_PREFIX`].
-#[derive(Clone, Copy)]
-struct UnprivilegedRequestMarker;
+/// The kinds of callers whose requests a node forwards under a prefix. A node whose version does not know such callers has
+/// no such path, so it cannot mistake the request for one of root's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ForwardedAs {
+    Account,
+    Member,
+}
+
+impl ForwardedAs {
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Account => "/hoist/v1/unprivileged",
+            Self::Member => "/hoist/v1/member",
+        }
+    }
+}
 
 impl ClientIdentity {
     pub fn of(socket: &ClientSocket) -> Self {
         match socket {
-            ClientSocket::Unix(stream) => {
-                Self { uid: stream.peer_cred().ok().map(|credentials| credentials.uid()), ..Self::default() }
-            }
+            ClientSocket::Unix(stream) => Self::Admin(Caller {
+                uid: stream.peer_cred().ok().map(|credentials| credentials.uid()),
+                ..Caller::default()
+            }),
             // As with Docker, clients that may connect over TCP have full control of the machine.
-            ClientSocket::Tls(_) => Self { uid: Some(0), ..Self::default() },
-            ClientSocket::Tunnel(_) => Self { speaks_for_others: true, ..Self::default() },
+            ClientSocket::Tls(stream) => {
+                let address = stream.get_ref().0.peer_addr().ok().map(|peer| peer.ip().to_canonical());
+                Self::Admin(Caller { uid: Some(0), address, ..Caller::default() })
+            }
+            ClientSocket::Tunnel(_) => Self::Node,
         }
     }
 
     /// Returns the daemon's own user, for what its settings ask for.
     pub fn of_daemon() -> Self {
-        Self { uid: Some(rustix::process::geteuid().as_raw()), ..Self::default() }
+        Self::Admin(Caller { uid: Some(rustix::process::geteuid().as_raw()), ..Caller::default() })
+    }
+
+    /// Returns the caller of what this node asks of another one by itself.
+    pub(crate) fn of_node() -> Self {
+        Self::Admin(Caller::default())
+    }
+
+    /// Returns a user who has signed in to the dashboard, and whom the access rules name.
+    pub fn of_member(user: AccessUser, address: Option<IpAddr>) -> Self {
+        Self::Member(Caller { person: Some(user.name.as_str().into()), address, ..Caller::default() }, Arc::new(user))
     }
 
     /// Returns the client on the socket that is open to everyone, or `None` if the kernel does not identify it.
@@ -72,130 +120,196 @@ impl ClientIdentity {
         groups.retain(|group| *group != gid);
         groups.sort_unstable();
         groups.dedup();
-        Some(Self {
-            uid: Some(uid),
-            run_as: Some(Arc::new(RunAs { uid, gid, groups, ..RunAs::default() })),
-            ..Self::default()
-        })
+
+        let run_as = RunAs { uid, gid, groups, ..RunAs::default() };
+        Some(Self::Account(Caller { uid: Some(uid), ..Caller::default() }, Arc::new(run_as)))
     }
 
     /// Returns the caller of a request.
     pub fn of_request(extensions: &Extensions, headers: &HeaderMap) -> Self {
-        let peer = extensions.get::<Self>().cloned().unwrap_or_default();
-        if !peer.speaks_for_others {
-            return peer;
+        match extensions.get::<Self>() {
+            None => Self::Anonymous { address: None },
+            Some(Self::Node) => Self::named_by_node(extensions.get().copied(), headers),
+            Some(peer) => peer.clone(),
         }
+    }
+
+    fn named_by_node(kind: Option<ForwardedAs>, headers: &HeaderMap) -> Self {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let uid = text(CALLER_UID_HEADER).and_then(|text| text.parse().ok());
-        let run_as = extensions.get::<UnprivilegedRequestMarker>().map(|_| {
-            let mut groups =
-                text(CALLER_GROUPS_HEADER).unwrap_or_default().split(',').filter_map(|group| group.parse().ok());
-            let gid = groups.next().unwrap_or(NOBODY_ID);
-            Arc::new(RunAs { uid: uid.unwrap_or(NOBODY_ID), gid, groups: groups.collect(), ..RunAs::default() })
-        });
 
         // Nodes before protocol 19 send a uid without a name, and record nothing.
-        let name =
+        let person =
             headers.get(CALLER_NAME_HEADER).map(|name| Arc::<str>::from(String::from_utf8_lossy(name.as_bytes())));
-        let is_accounted_for = name.is_some() || uid.is_none();
-        Self { uid, run_as, person: name, is_accounted_for, ..peer }
+        let is_accounted_for = person.is_some() || uid.is_none();
+        let caller = Caller { uid, person, is_forwarded: true, is_accounted_for, ..Caller::default() };
+
+        match kind {
+            None => Self::Admin(caller),
+            Some(ForwardedAs::Account) => {
+                let mut groups =
+                    text(CALLER_GROUPS_HEADER).unwrap_or_default().split(',').filter_map(|group| group.parse().ok());
+                let gid = groups.next().unwrap_or(NOBODY_ID);
+                let run_as = RunAs { uid: uid.unwrap_or(NOBODY_ID), gid, groups: groups.collect(), ..RunAs::default() };
+                Self::Account(caller, Arc::new(run_as))
+            }
+            Some(ForwardedAs::Member) => {
+                let user = headers.get(CALLER_MEMBER_HEADER).and_then(|user| json::from_slice(user.as_bytes()).ok());
+                user.map_or(Self::Anonymous { address: None }, |user| Self::Member(caller, Arc::new(user)))
+            }
+        }
+    }
+
+    pub(crate) fn details(&self) -> Option<&Caller> {
+        match self {
+            Self::Anonymous { .. } | Self::Node => None,
+            Self::Admin(caller) | Self::Account(caller, _) | Self::Member(caller, _) => Some(caller),
+        }
+    }
+
+    fn with_details(mut self, change: impl FnOnce(&mut Caller)) -> Self {
+        if let Self::Admin(caller) | Self::Account(caller, _) | Self::Member(caller, _) = &mut self {
+            change(caller);
+        }
+        self
+    }
+
+    fn uid(&self) -> Option<u32> {
+        self.details()?.uid
+    }
+
+    fn run_as(&self) -> Option<&RunAs> {
+        if let Self::Account(_, run_as) = self { Some(run_as) } else { None }
+    }
+
+    /// Returns where a client on the network is.
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        if let Self::Anonymous { address } = self { *address } else { self.details()?.address }
     }
 
     /// Returns the same caller on behalf of a user who has signed in with a password.
     #[must_use]
     pub fn on_behalf_of(self, person: &str) -> Self {
-        Self { person: Some(person.into()), ..self }
+        self.with_details(|caller| caller.person = Some(person.into()))
+    }
+
+    /// Returns the same caller, whose browser is at this address.
+    #[must_use]
+    pub fn at_address(self, address: IpAddr) -> Self {
+        self.with_details(|caller| caller.address = Some(address))
     }
 
     /// Returns the name of the user who makes the request.
     pub fn name(&self) -> String {
-        self.person.as_deref().map_or_else(|| self.caller().user, str::to_owned)
+        let person = self.details().and_then(|caller| caller.person.as_deref());
+        person.map_or_else(|| self.caller().user, str::to_owned)
+    }
+
+    /// Adds to an entry of the timeline who has asked for it, with which token, and from where.
+    pub fn sign(&self, entry: Entry) -> Entry {
+        Entry {
+            user: self.details().map(|_| self.name()),
+            token: self.details().and_then(|caller| caller.token.as_ref()).map(ToString::to_string),
+            address: self.address().map(|address| address.to_string()),
+            ..entry
+        }
     }
 
     /// Returns whether the caller is this daemon's root, and has not signed in under a name.
     pub fn is_local_root(&self) -> bool {
-        self.uid == Some(0) && !self.speaks_for_others && self.person.is_none()
+        self.details().is_some_and(|caller| caller.uid == Some(0) && !caller.is_forwarded && caller.person.is_none())
     }
 
     /// Returns whether it is up to this node to record the request on the timeline.
     pub fn is_recorded_here(&self) -> bool {
-        !self.is_accounted_for
+        self.details().is_none_or(|caller| !caller.is_accounted_for)
     }
 
     /// Adds the caller to the headers of a request that is forwarded.
     pub fn add_caller_headers(&self, headers: &mut HeaderMap) {
-        match self.uid {
-            Some(uid) => headers.insert(CALLER_UID_HEADER, HeaderValue::from(uid)),
-            None => headers.remove(CALLER_UID_HEADER),
-        };
-        let name = HeaderValue::from_bytes(self.name().as_bytes());
-        headers.insert(CALLER_NAME_HEADER, name.unwrap_or(HeaderValue::from_static("unknown")));
-
-        let groups = self.run_as.as_ref().map(|run_as| {
+        let groups = self.run_as().map(|run_as| {
             let all = std::iter::once(&run_as.gid).chain(&run_as.groups);
             all.map(ToString::to_string).collect::<Vec<_>>().join(",")
         });
-        match groups.and_then(|groups| HeaderValue::from_str(&groups).ok()) {
-            Some(groups) => headers.insert(CALLER_GROUPS_HEADER, groups),
-            None => headers.remove(CALLER_GROUPS_HEADER),
-        };
+        let member = if let Self::Member(_, user) = self { serde_json::to_string(&**user).ok() } else { None };
+        let uid = self.uid().map(|uid| uid.to_string());
+
+        for (name, value) in [(CALLER_UID_HEADER, uid), (CALLER_GROUPS_HEADER, groups), (CALLER_MEMBER_HEADER, member)]
+        {
+            match value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok()) {
+                Some(value) => headers.insert(name, value),
+                None => headers.remove(name),
+            };
+        }
+        let name = HeaderValue::from_bytes(self.name().as_bytes());
+        headers.insert(CALLER_NAME_HEADER, name.unwrap_or(HeaderValue::from_static("unknown")));
     }
 
     /// Returns the path under which another node receives this caller's request.
     pub fn forwarded_path(&self, path: &str) -> String {
-        if self.is_unprivileged() { format!("{UNPRIVILEGED_PATH_PREFIX}{path}") } else { path.to_owned() }
+        let prefix = match self {
+            Self::Admin(_) => "",
+            Self::Account(..) => ForwardedAs::Account.prefix(),
+            // Without a member's header, the next node takes the caller for anonymous too.
+            Self::Member(..) | Self::Anonymous { .. } | Self::Node => ForwardedAs::Member.prefix(),
+        };
+        format!("{prefix}{path}")
     }
 
     /// Returns whether the caller may only use the queue, and only as themselves.
     pub fn is_unprivileged(&self) -> bool {
-        self.run_as.is_some()
+        self.run_as().is_some()
     }
 
     /// Returns whether another node has forwarded the request.
     pub fn speaks_for_others(&self) -> bool {
-        self.speaks_for_others
+        self.details().is_some_and(|caller| caller.is_forwarded)
     }
 
     /// Returns the caller as the queue knows them. One who has not been looked up is named by their uid.
     pub fn caller(&self) -> QueueCaller {
-        if let Some(caller) = &self.identified {
+        if let Some(caller) = self.details().and_then(|caller| caller.identified.as_ref()) {
             return QueueCaller::clone(caller);
         }
 
-        let user = match self.uid {
+        let user = match self.uid() {
             None => "nobody".to_owned(),
             Some(0) => "root".to_owned(),
             Some(uid) => uid.to_string(),
         };
-        QueueCaller { user, uid: self.uid, run_as: self.run_as.as_deref().cloned(), ..QueueCaller::default() }
+        QueueCaller { user, uid: self.uid(), run_as: self.run_as().cloned(), ..QueueCaller::default() }
     }
 }
 
-/// The user and group of a caller whom the forwarding node does not name.
-const NOBODY_ID: u32 = 65_534;
+/// Removes the prefix from the path of a request that another node forwards for a caller who is no admin.
+pub fn strip_caller_prefix<B>(request: &mut Request<B>) {
+    if !matches!(request.extensions().get(), Some(ClientIdentity::Node)) {
+        return;
+    }
 
-/// Removes the prefix from the path of a request that another node forwards for an unprivileged caller.
-pub fn strip_unprivileged<B>(request: &mut Request<B>) {
-    let speaks = request.extensions().get::<ClientIdentity>().is_some_and(ClientIdentity::speaks_for_others);
     let path = request.uri().path_and_query().map_or("", |path| path.as_str());
-    let rest = path.strip_prefix(UNPRIVILEGED_PATH_PREFIX).filter(|rest| speaks && rest.starts_with('/'));
-    if let Some(uri) = rest.and_then(|rest| rest.parse::<Uri>().ok()) {
+    let without = |kind: ForwardedAs| {
+        let rest = path.strip_prefix(kind.prefix()).filter(|rest| rest.starts_with('/'))?;
+        Some((kind, rest.parse::<Uri>().ok()?))
+    };
+    if let Some((kind, uri)) = [ForwardedAs::Account, ForwardedAs::Member].into_iter().find_map(without) {
         *request.uri_mut() = uri;
-        request.extensions_mut().insert(UnprivilegedRequestMarker);
+        request.extensions_mut().insert(kind);
     }
 }
 
 /// Lets a request continue in the name of a user. If it is forwarded, the next node identifies them again.
-pub fn mark_identified<B>(request: &mut Request<B>, caller: QueueCaller) {
-    let peer = request.extensions().get::<ClientIdentity>().cloned().unwrap_or_default();
-    request.extensions_mut().insert(ClientIdentity { identified: Some(Arc::new(caller)), ..peer });
+pub fn mark_identified<B>(request: &mut Request<B>, identified: QueueCaller) {
+    let peer = ClientIdentity::of_request(request.extensions(), request.headers());
+    request.extensions_mut().insert(peer.with_details(|caller| caller.identified = Some(Arc::new(identified))));
 }
 
 /// Lets a request continue with the daemon's own rights, once it is known that the caller may make it.
 pub fn mark_authorized<B>(request: &mut Request<B>) {
     let peer = ClientIdentity::of_request(request.extensions(), request.headers());
-    request.extensions_mut().remove::<UnprivilegedRequestMarker>();
-    request.extensions_mut().insert(ClientIdentity { run_as: None, speaks_for_others: false, ..peer });
+    if let Some(caller) = peer.details() {
+        request.extensions_mut().insert(ClientIdentity::Admin(Caller { is_forwarded: false, ..caller.clone() }));
+    }
 }
 
 impl<S: Sync> FromRequestParts<S> for ClientIdentity {
@@ -210,61 +324,65 @@ impl<S: Sync> FromRequestParts<S> for ClientIdentity {
 mod tests {
     use super::*;
 
+    fn admin(uid: u32) -> ClientIdentity {
+        ClientIdentity::Admin(Caller { uid: Some(uid), ..Caller::default() })
+    }
+
+    /// Returns the path and the caller of a request that `sender` makes, as it arrives on a connection of `peer`.
+    fn arrival(sender: &ClientIdentity, peer: ClientIdentity, change: fn(&mut HeaderMap)) -> (String, ClientIdentity) {
+        let mut request = Request::builder().uri(sender.forwarded_path("/v1.50/hoist/v1/jobs?me=1")).body(()).unwrap();
+        sender.add_caller_headers(request.headers_mut());
+        change(request.headers_mut());
+        request.extensions_mut().insert(peer);
+
+        strip_caller_prefix(&mut request);
+        (request.uri().to_string(), ClientIdentity::of_request(request.extensions(), request.headers()))
+    }
+
+    fn forwarded(sender: &ClientIdentity) -> ClientIdentity {
+        let (path, caller) = arrival(sender, ClientIdentity::Node, |_| {});
+        assert_eq!(path, "/v1.50/hoist/v1/jobs?me=1");
+        caller
+    }
+
     #[test]
     fn caller_header_is_trusted_only_from_managers() {
-        let mut headers = HeaderMap::new();
-        ClientIdentity { uid: Some(0), ..ClientIdentity::default() }.add_caller_headers(&mut headers);
-        let mut extensions = Extensions::new();
-        extensions.insert(ClientIdentity { uid: Some(1000), ..ClientIdentity::default() });
-        assert_eq!(
-            ClientIdentity::of_request(&extensions, &headers).uid,
-            Some(1000),
-            "a client cannot name another caller"
-        );
-        extensions.insert(ClientIdentity { speaks_for_others: true, ..ClientIdentity::default() });
-        assert_eq!(ClientIdentity::of_request(&extensions, &headers).uid, Some(0));
-        ClientIdentity::default().add_caller_headers(&mut headers);
-        assert_eq!(ClientIdentity::of_request(&extensions, &headers).uid, None);
+        assert_eq!(arrival(&admin(0), admin(1000), |_| {}).1.uid(), Some(1000), "a client cannot name another caller");
+        assert_eq!(forwarded(&admin(0)).uid(), Some(0));
+        assert_eq!(forwarded(&ClientIdentity::of_node()).uid(), None);
     }
 
     #[test]
     fn a_forwarded_request_keeps_its_users_name_and_is_recorded_once() {
-        let client = ClientIdentity { uid: Some(0), ..ClientIdentity::default() };
-        let node = ClientIdentity { speaks_for_others: true, ..ClientIdentity::default() };
-        let received = |from: &ClientIdentity, headers: &HeaderMap| {
-            let mut extensions = Extensions::new();
-            extensions.insert(from.clone());
-            let caller = ClientIdentity::of_request(&extensions, headers);
-            (caller.name(), caller.is_recorded_here())
-        };
+        let zoe = admin(0).on_behalf_of("zoë");
+        let seen = |(_, caller): (String, ClientIdentity)| (caller.name(), caller.is_recorded_here());
 
-        let mut headers = HeaderMap::new();
-        assert!(!received(&node, &headers).1, "a node's own request");
-        client.clone().on_behalf_of("zoë").add_caller_headers(&mut headers);
-        assert_eq!(received(&node, &headers), ("zoë".into(), false));
-        assert_eq!(received(&client, &headers), ("root".into(), true));
-        headers.remove(CALLER_NAME_HEADER);
-        assert_eq!(received(&node, &headers), ("root".into(), true), "from an older node");
+        assert!(!seen(arrival(&zoe, ClientIdentity::Node, HeaderMap::clear)).1, "a node's own request");
+        assert_eq!(seen(arrival(&zoe, ClientIdentity::Node, |_| {})), ("zoë".into(), false));
+        assert_eq!(seen(arrival(&zoe, admin(0), |_| {})), ("root".into(), true));
+        let of_older_node = arrival(&zoe, ClientIdentity::Node, |headers| drop(headers.remove(CALLER_NAME_HEADER)));
+        assert_eq!(seen(of_older_node), ("root".into(), true));
     }
 
     #[test]
     fn unprivileged_caller_stays_unprivileged_when_forwarded() {
         let run_as = RunAs { uid: 1000, gid: 100, groups: vec![4, 5], ..RunAs::default() };
-        let ann =
-            ClientIdentity { uid: Some(1000), run_as: Some(Arc::new(run_as.clone())), ..ClientIdentity::default() };
-        let mut request = Request::builder().uri(ann.forwarded_path("/v1.50/hoist/v1/jobs?me=1")).body(()).unwrap();
-        ann.add_caller_headers(request.headers_mut());
-        let from = |peer: ClientIdentity, mut request: Request<()>| {
-            request.extensions_mut().insert(peer);
-            strip_unprivileged(&mut request);
-            request
-        };
+        let ann = ClientIdentity::Account(Caller { uid: Some(1000), ..Caller::default() }, Arc::new(run_as.clone()));
+
         // A client cannot use this path, whatever headers it sends.
-        let of_client = from(ClientIdentity { uid: Some(7), ..ClientIdentity::default() }, request.clone());
-        assert!(of_client.uri().path().starts_with(UNPRIVILEGED_PATH_PREFIX));
-        let passed = from(ClientIdentity { speaks_for_others: true, ..ClientIdentity::default() }, request);
-        assert_eq!(passed.uri().to_string(), "/v1.50/hoist/v1/jobs?me=1");
-        let arrived = ClientIdentity::of_request(passed.extensions(), passed.headers());
-        assert_eq!(arrived.caller().run_as, Some(run_as));
+        assert!(arrival(&ann, admin(7), |_| {}).0.starts_with(ForwardedAs::Account.prefix()));
+        assert_eq!(forwarded(&ann).caller().run_as, Some(run_as));
+    }
+
+    #[test]
+    fn nobody_becomes_an_admin_by_being_forwarded_or_unknown() {
+        let user = AccessUser { name: "ci".into(), groups: ["wëb".to_owned()].into() };
+        let member = ClientIdentity::of_member(user.clone(), None);
+        assert!(matches!(forwarded(&member), ClientIdentity::Member(_, arrived) if *arrived == user));
+
+        let unknown = ClientIdentity::of_request(&Extensions::new(), &HeaderMap::new());
+        for caller in [forwarded(&unknown), arrival(&member, ClientIdentity::Node, HeaderMap::clear).1, unknown] {
+            assert!(matches!(caller, ClientIdentity::Anonymous { .. }), "{caller:?}");
+        }
     }
 }

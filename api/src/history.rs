@@ -19,7 +19,7 @@ use hoist_timeline::{Entry, EntryKind};
 
 use self::{actions::Action, outcome::PendingChange, subject::RequestedChange};
 use crate::{
-    ApiState,
+    ApiState, access,
     client_identity::ClientIdentity,
     timeline::{self, TimelineQuery},
 };
@@ -39,7 +39,10 @@ pub(crate) fn requester() -> Option<Arc<str>> {
 /// Records a request that may change something, and lets its handler act in the name of its user.
 pub(crate) async fn record_change(With(state): With<ApiState>, request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>();
-    let action = route.and_then(|route| Action::of(request.method(), route.as_str(), request.uri().path()));
+    let action = route.and_then(|route| {
+        let of_member = || access::rights().and_then(|_| Action::of_member(request.method(), route.as_str()));
+        Action::of(request.method(), route.as_str(), request.uri().path()).or_else(of_member)
+    });
     let Some(action) = action else { return next.run(request).await };
 
     let peer = ClientIdentity::of_request(request.extensions(), request.headers());
@@ -48,7 +51,7 @@ pub(crate) async fn record_change(With(state): With<ApiState>, request: Request,
         return REQUESTER.scope(user.into(), next.run(request)).await;
     }
 
-    let (change, request) = match RequestedChange::read(&state, action, &user, request).await {
+    let (change, request) = match RequestedChange::read(&state, action, &peer, request).await {
         Ok(read) => read,
         Err(error) => return error.into_response(),
     };
@@ -64,7 +67,7 @@ pub(crate) async fn start_recorded(state: &ApiState, peer: &ClientIdentity, id: 
     state.engine.start(id).await?;
 
     if let Some(entry) = entry {
-        entry.by(peer.name()).record();
+        peer.sign(entry).record();
     }
     Ok(())
 }
@@ -74,7 +77,12 @@ pub(crate) async fn start_recorded(state: &ApiState, peer: &ClientIdentity, id: 
 pub async fn changes_by_users(state: &ApiState) -> Vec<Entry> {
     let query = TimelineQuery { limit: Some(SEARCHED_ENTRIES), unfolded: true, ..TimelineQuery::default() };
     match timeline::query_local(state, query).await {
-        Ok(found) => found.entries.into_iter().map(|row| row.entry).filter(|entry| entry.user.is_some()).collect(),
+        Ok(found) => found
+            .entries
+            .into_iter()
+            .map(|row| row.entry)
+            .filter(|entry| entry.user.is_some() && entry.kind != EntryKind::Refusal)
+            .collect(),
         Err(error) => {
             tracing::warn!(error = error.message, "cannot read the changes of users from the timeline");
             Vec::new()

@@ -6,6 +6,7 @@
 //!   types of the engine and the cluster.
 //! - [`docker`]: the handlers of the Docker Engine API. [`hoist`]: those of `/hoist/v1/`.
 //! - `routes`: the table of all routes, each with the node that answers it. `proxy`: how a request gets to that node.
+//! - [`access`]: who a caller is, and whether they may make a request. [`registry`]: the cluster's own, under `/v2/`.
 //! - [`history`]: records the changes of users on the timeline.
 //! - [`timeline`]: how entries reach the managers, and how they are read.
 //! - [`metrics`]: what Prometheus reads. [`usage`]: the seven days behind the dashboard's charts.
@@ -17,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod body;
 pub mod build;
 mod buildkit;
@@ -33,7 +35,9 @@ pub mod params;
 pub mod peers;
 pub mod problems;
 mod proxy;
+pub mod registry;
 mod request_span;
+mod route;
 mod routes;
 mod serve;
 mod state;
@@ -63,11 +67,12 @@ pub use hoist::node_call::call_node;
 pub use hoist::node_reports::{condition_of, cpu_of, read_from_node};
 pub use hoist::node_sessions::copy_session_files;
 pub use hoist::node_users::look_up_user;
+pub use hoist::nodes::volume_labels_on;
 pub use hoist::routes::cluster_routes;
 pub use hoist::volume_steps::{VolumeWork, copy_pass, examine_on, take_step};
 pub use proxy::RemoteExecs;
 pub use request_span::in_request_span;
-pub use routes::router;
+pub use routes::{route_paths, router};
 pub use serve::{ApiListener, serve};
 pub use state::{ApiState, ApiStateParts, DaemonFacts, SharedDaemonFacts};
 pub use visitors::node_api;

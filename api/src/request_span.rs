@@ -11,6 +11,7 @@ static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 /// Answers a request in a span of its own. The query is left out, as it can hold build arguments and tokens.
 pub async fn in_request_span(request: Request, next: Next) -> Response {
     let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-    let span = tracing::info_span!("request", number, method = %request.method(), path = request.uri().path());
+    let path = hoist_link::access::without_token(request.uri().path());
+    let span = tracing::info_span!("request", number, method = %request.method(), path);
     next.run(request).instrument(span).await
 }

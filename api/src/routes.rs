@@ -1,4 +1,4 @@
-//! The table of the API's routes: which handler answers a path, and on which node.
+//! The table of the API's routes: which handler answers a path, on which node, and for whom.
 
 use std::collections::BTreeMap;
 
@@ -6,107 +6,107 @@ use axum::{
     Router,
     extract::DefaultBodyLimit,
     middleware,
-    routing::{MethodRouter, any, delete, get, head, post, put},
+    routing::{any, delete, get, head, post, put},
 };
 use hoist_proto::spec::{Config, Secret};
 
 use super::{
-    ApiState, buildkit,
+    ApiState,
+    access::{
+        self,
+        right::{ANY_DEPLOYER, ANY_ROLE, ANY_USER, Filter, Subject::*, deploy, view},
+    },
+    buildkit,
     docker::{
         auth, build, containers::*, disk, distribution, events, exec, files, images, info, networks, nodes, ping,
         plugins, services, swarm, tasks, volumes,
     },
     error::ApiError,
     history, hoist, log_history,
-    proxy::{
-        ContainerLocator::{ByExec, InBody, InPath},
-        RouteTarget, unprivileged, workers,
-    },
+    proxy::{RouteTarget, unprivileged, workers},
+    registry,
     request_span::in_request_span,
+    route::{ApiRoute, container, container_in_body, here, leader, network, process},
     timeline,
 };
-
-/// One path of the API.
-pub struct ApiRoute {
-    pub path: &'static str,
-    /// The node that answers.
-    pub place: RouteTarget,
-    /// Whether workers may also send the request to a manager, and unprivileged users to any node. Requests about
-    /// containers are only allowed if these belong to jobs.
-    pub for_workers: bool,
-    methods: fn() -> MethodRouter<ApiState>,
-}
-
-type MethodRouterFactory = fn() -> MethodRouter<ApiState>;
 
 /// All routes, without version prefixes (see [`version`](super::version)).
 const ROUTES: &[ApiRoute] = &[
     // The daemon itself.
-    here("/_ping", || get(ping::ping).head(ping::ping)),
-    here("/version", || get(ping::version)),
-    here("/info", || get(info::info)),
-    here("/events", || get(events::events)),
+    here("/_ping", || get(ping::ping).head(ping::ping)).on_get(ANY_USER),
+    here("/version", || get(ping::version)).on_get(ANY_USER),
+    here("/info", || get(info::info)).on_get(ANY_ROLE.filtered(Filter::Info)),
+    here("/events", || get(events::events)).on_get(ANY_ROLE.filtered(Filter::Events)),
     here("/system/df", || get(disk::usage)),
-    here("/auth", || post(auth::check)),
+    here("/auth", || post(auth::check)).on_post(ANY_DEPLOYER),
     // Containers and processes in them.
-    here("/containers/json", || get(list::list)),
+    here("/containers/json", || get(list::list)).on_get(ANY_ROLE.filtered(Filter::Containers)),
     here("/containers/create", || post(create::create)),
     here("/containers/prune", || post(lifecycle::prune)),
-    here("/containers/{id}", || delete(lifecycle::remove)),
-    container("/containers/{id}/json", || get(inspect::inspect)).for_workers(),
-    container("/containers/{id}/top", || get(inspect::top)).for_workers(),
-    container("/containers/{id}/logs", || get(logs::logs)).for_workers(),
-    container("/containers/{id}/stats", || get(stats::stats)),
-    container("/containers/{id}/changes", || get(changes::changes)),
-    container("/containers/{id}/export", || get(changes::export)),
-    container("/containers/{id}/start", || post(lifecycle::start)),
+    here("/containers/{id}", || delete(lifecycle::remove)).on_delete(deploy(Container)),
+    container("/containers/{id}/json", || get(inspect::inspect))
+        .for_workers()
+        .on_get(view(Container).filtered(Filter::Container)),
+    container("/containers/{id}/top", || get(inspect::top)).for_workers().on_get(deploy(Container)),
+    container("/containers/{id}/logs", || get(logs::logs)).for_workers().on_get(view(Container)),
+    container("/containers/{id}/stats", || get(stats::stats)).on_get(view(Container)),
+    container("/containers/{id}/changes", || get(changes::changes)).on_get(deploy(Inside)),
+    container("/containers/{id}/export", || get(changes::export)).on_get(deploy(Inside)),
+    container("/containers/{id}/start", || post(lifecycle::start)).on_post(deploy(Container)),
     here("/containers/{id}/checkpoints", || get(checkpoints::list).post(checkpoints::create)),
     here("/containers/{id}/checkpoints/{checkpoint}", || delete(checkpoints::remove)),
-    container("/containers/{id}/stop", || post(lifecycle::stop)),
-    container("/containers/{id}/restart", || post(lifecycle::restart)),
-    container("/containers/{id}/kill", || post(lifecycle::kill)).for_workers(),
-    container("/containers/{id}/pause", || post(lifecycle::pause)),
-    container("/containers/{id}/unpause", || post(lifecycle::unpause)),
+    container("/containers/{id}/stop", || post(lifecycle::stop)).on_post(deploy(Container)),
+    container("/containers/{id}/restart", || post(lifecycle::restart)).on_post(deploy(Container)),
+    container("/containers/{id}/kill", || post(lifecycle::kill)).for_workers().on_post(deploy(Container)),
+    container("/containers/{id}/pause", || post(lifecycle::pause)).on_post(deploy(Container)),
+    container("/containers/{id}/unpause", || post(lifecycle::unpause)).on_post(deploy(Container)),
     here("/containers/{id}/rename", || post(lifecycle::rename)),
-    container("/containers/{id}/resize", || post(lifecycle::resize)).for_workers(),
+    container("/containers/{id}/resize", || post(lifecycle::resize)).for_workers().on_post(deploy(Container)),
     here("/containers/{id}/update", || post(update::update)),
-    container("/containers/{id}/wait", || post(wait::wait)).for_workers(),
-    container("/containers/{id}/attach", || post(attach::attach)).for_workers(),
-    container("/containers/{id}/attach/ws", || get(websocket::attach)),
-    container("/containers/{id}/archive", || head(copy::stat).get(copy::get).put(copy::put)),
-    container("/containers/{id}/exec", || post(exec::create)),
-    process("/exec/{id}/start", || post(exec::start)),
-    process("/exec/{id}/resize", || post(exec::resize)),
-    process("/exec/{id}/json", || get(exec::inspect)),
+    container("/containers/{id}/wait", || post(wait::wait)).for_workers().on_post(view(Container)),
+    container("/containers/{id}/attach", || post(attach::attach)).for_workers().on_post(deploy(Inside)),
+    container("/containers/{id}/attach/ws", || get(websocket::attach)).on_get(deploy(Inside)),
+    container("/containers/{id}/archive", || head(copy::stat).get(copy::get).put(copy::put))
+        .on_get(deploy(Inside))
+        .on_put(deploy(Inside)),
+    container("/containers/{id}/exec", || post(exec::create)).on_post(deploy(Inside)),
+    process("/exec/{id}/start", || post(exec::start)).on_post(deploy(Exec)),
+    process("/exec/{id}/resize", || post(exec::resize)).on_post(deploy(Exec)),
+    process("/exec/{id}/json", || get(exec::inspect)).on_get(deploy(Exec)),
     here("/commit", || post(changes::commit)),
-    container_in_body("/hoist/v1/exec", || post(hoist::exec::exec)).for_workers(),
+    container_in_body("/hoist/v1/exec", || post(hoist::exec::exec)).for_workers().on_post(deploy(Inside)),
     container("/hoist/v1/containers/{id}/connect", || post(hoist::connect::connect)).for_workers(),
     container("/hoist/v1/containers/{id}/signal", || post(hoist::job_control::signal)).for_workers(),
     container("/hoist/v1/containers/{id}/results", || get(hoist::job_code::results)).for_workers(),
-    container("/hoist/v1/containers/{id}/image", || get(images::inspect::of_container)),
+    container("/hoist/v1/containers/{id}/image", || get(images::inspect::of_container))
+        .on_get(view(Container).filtered(Filter::Image)),
     container("/hoist/v1/containers/{id}/publish-ports", || post(hoist::ports::publish)),
     container("/hoist/v1/containers/{id}/withhold-ports", || post(hoist::ports::withhold)),
     // Images.
     here("/images/json", || get(images::list::list)),
-    here("/images/create", || post(images::pull::create)),
+    here("/images/create", || post(images::pull::create)).on_post(deploy(Header)),
     here("/images/search", || get(images::search::search)),
     here("/images/prune", || post(images::remove::prune)),
     here("/images/get", || get(images::archive::save_many)),
     here("/images/load", || post(images::archive::load)),
-    here("/images/{*path}", || any(images::named)),
-    here("/distribution/{*path}", || get(distribution::inspect)),
+    here("/images/{*path}", || any(images::named)).on_get(deploy(Header).filtered(Filter::Image)),
+    here("/distribution/{*path}", || get(distribution::inspect)).on_get(deploy(Header)),
     // Networks and volumes.
-    network("/networks", || get(networks::list)),
-    network("/networks/", || get(networks::list)),
-    network("/networks/create", || post(networks::create)),
+    network("/networks", || get(networks::list)).on_get(ANY_ROLE.filtered(Filter::Networks)),
+    network("/networks/", || get(networks::list)).on_get(ANY_ROLE.filtered(Filter::Networks)),
+    network("/networks/create", || post(networks::create)).on_post(deploy(Header)),
     network("/networks/prune", || post(networks::prune)),
-    network("/networks/{id}", || get(networks::inspect).delete(networks::remove)),
+    network("/networks/{id}", || get(networks::inspect).delete(networks::remove))
+        .on_get(view(Network).filtered(Filter::Network))
+        .on_delete(deploy(Network)),
     network("/networks/{id}/connect", || post(networks::connect)),
     network("/networks/{id}/disconnect", || post(networks::disconnect)),
-    here("/volumes", || get(volumes::list)),
-    here("/volumes/create", || post(volumes::create)),
+    here("/volumes", || get(volumes::list)).on_get(ANY_ROLE.filtered(Filter::Volumes)),
+    here("/volumes/create", || post(volumes::create)).on_post(deploy(Header)),
     here("/volumes/prune", || post(volumes::prune)),
-    here("/volumes/{name}", || get(volumes::inspect).delete(volumes::remove).put(volumes::update)),
+    here("/volumes/{name}", || get(volumes::inspect).delete(volumes::remove).put(volumes::update))
+        .on_get(view(Volume).filtered(Filter::Volume))
+        .on_delete(deploy(Volume)),
     // Plugins (refused), builds, and membership of a cluster.
     here("/plugins", || get(swarm::no_plugins)),
     here("/plugins/create", || any(swarm::plugins_unsupported)),
@@ -148,24 +148,26 @@ const ROUTES: &[ApiRoute] = &[
     leader("/configs/{id}/update", || post(files::update::<Config>)),
     // Hoist's own API: builds, devices.
     here("/hoist/v1/swarm/restore", || post(hoist::snapshot::restore)),
-    here("/hoist/v1/build", || post(hoist::build::build)),
+    here("/hoist/v1/build", || post(hoist::build::build)).on_post(deploy(Header)),
     here("/hoist/v1/build/cache", || get(hoist::build::cache)),
     here("/hoist/v1/build/prune", || post(hoist::build::prune)),
-    here("/hoist/v1/build/contexts", || post(hoist::build::begin)),
-    here("/hoist/v1/build/contexts/tar", || post(hoist::build::tar)),
+    here("/hoist/v1/build/contexts", || post(hoist::build::begin)).on_post(deploy(Header)),
+    here("/hoist/v1/build/contexts/tar", || post(hoist::build::tar)).on_post(deploy(Header)),
     here("/hoist/v1/build/contexts/remote", || post(hoist::build::remote)),
-    here("/hoist/v1/build/contexts/{id}", || put(hoist::build::files).delete(hoist::build::forget)),
-    here("/hoist/v1/build/contexts/{id}/file", || get(hoist::build::file)),
-    here("/hoist/v1/build/{id}", || delete(hoist::build::drop_results)),
-    here("/hoist/v1/build/{id}/login", || post(hoist::build::login)),
-    here("/hoist/v1/build/{id}/outputs/{index}", || get(hoist::build::output)),
-    here("/hoist/v1/run", || post(hoist::run::run)),
+    here("/hoist/v1/build/contexts/{id}", || put(hoist::build::files).delete(hoist::build::forget))
+        .on_put(deploy(Header))
+        .on_delete(deploy(Header)),
+    here("/hoist/v1/build/contexts/{id}/file", || get(hoist::build::file)).on_get(deploy(Header)),
+    here("/hoist/v1/build/{id}", || delete(hoist::build::drop_results)).on_delete(deploy(Header)),
+    here("/hoist/v1/build/{id}/login", || post(hoist::build::login)).on_post(deploy(Header)),
+    here("/hoist/v1/build/{id}/outputs/{index}", || get(hoist::build::output)).on_get(deploy(Header)),
+    here("/hoist/v1/run", || post(hoist::run::run)).on_post(deploy(Header)),
     here("/hoist/v1/dashboard", || post(hoist::dashboard::open).delete(hoist::dashboard::close)),
     here("/hoist/v1/dashboard/users", || get(hoist::dashboard::users).post(hoist::dashboard::add_user)),
     here("/hoist/v1/dashboard/users/{name}", || delete(hoist::dashboard::remove_user)),
-    here("/hoist/v1/timeline", || get(timeline::read::list)),
+    here("/hoist/v1/timeline", || get(timeline::read::list)).on_get(ANY_ROLE),
     here("/hoist/v1/logs", || get(hoist::logs::search)),
-    here("/hoist/v1/logs/history", || get(log_history::read).delete(log_history::removal::delete)),
+    here("/hoist/v1/logs/history", || get(log_history::read).delete(log_history::removal::delete)).on_get(view(Query)),
     here("/hoist/v1/logs/prune", || post(log_history::removal::prune)),
     here("/hoist/v1/node/logs/list", || post(log_history::node::list)),
     here("/hoist/v1/node/logs/read", || post(log_history::node::read)),
@@ -176,9 +178,9 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/devices/specification", || get(hoist::devices::specification)),
     // Hoist's own API: projects and what belongs to services.
     leader("/hoist/v1/events", || get(hoist::projects::events)),
-    here("/hoist/v1/network/warnings", || get(hoist::network::warnings)),
-    here("/hoist/v1/paths", || post(hoist::nodes::paths)),
-    here("/hoist/v1/files", || post(hoist::projects::missing_files)),
+    here("/hoist/v1/network/warnings", || get(hoist::network::warnings)).on_get(ANY_ROLE),
+    here("/hoist/v1/paths", || post(hoist::nodes::paths)).on_post(deploy(Header)),
+    here("/hoist/v1/files", || post(hoist::projects::missing_files)).on_post(deploy(Header)),
     here("/hoist/v1/node/access-log", || post(hoist::access_log::page)),
     here("/hoist/v1/node/claims", || get(hoist::data::own_claims)),
     here("/hoist/v1/node/condition", || get(hoist::node_reports::condition)),
@@ -207,32 +209,34 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/notifications", || get(hoist::notifications::list)),
     leader("/hoist/v1/notifications/{name}", || delete(hoist::notifications::remove).put(hoist::notifications::put)),
     leader("/hoist/v1/notifications/{name}/test", || post(hoist::notifications::test)),
-    leader("/hoist/v1/routes", || get(hoist::routes::list)),
+    leader("/hoist/v1/routes", || get(hoist::routes::list)).on_get(ANY_ROLE.filtered(Filter::Routes)),
     leader("/hoist/v1/routes/acme", || {
         get(hoist::routes::acme).put(hoist::routes::set_acme).delete(hoist::routes::remove_acme)
     }),
-    leader("/hoist/v1/routes/authority", || get(hoist::routes::authority)),
-    leader("/hoist/v1/routes/logs", || get(hoist::access_log::of_all_nodes)),
+    leader("/hoist/v1/routes/authority", || get(hoist::routes::authority)).on_get(ANY_ROLE),
+    leader("/hoist/v1/routes/logs", || get(hoist::access_log::of_all_nodes))
+        .on_get(ANY_ROLE.filtered(Filter::AccessLog)),
     leader("/hoist/v1/routes/maintenance", || get(hoist::routes::maintenance)),
     leader("/hoist/v1/routes/maintenance/{host}", || {
         put(hoist::routes::begin_maintenance).delete(hoist::routes::end_maintenance)
     }),
-    leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)),
+    leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)).on_get(ANY_ROLE.filtered(Filter::Volumes)),
     leader("/hoist/v1/volumes/{name}/move", || post(hoist::volume_moves::start)),
     here("/hoist/v1/volumes/{name}/archive", || {
         get(hoist::volume_archives::export).put(hoist::volume_archives::import)
     }),
     here("/hoist/v1/volumes/{name}/pass", || get(hoist::volume_steps::send).put(hoist::volume_steps::receive)),
     here("/hoist/v1/volumes/step", || post(hoist::volume_steps::step)),
-    leader("/hoist/v1/deleted-volumes", || get(hoist::deleted_volumes::list)),
-    leader("/hoist/v1/deleted-volumes/{name}/undelete", || post(hoist::deleted_volumes::undelete)),
+    leader("/hoist/v1/deleted-volumes", || get(hoist::deleted_volumes::list)).on_get(ANY_ROLE),
+    leader("/hoist/v1/deleted-volumes/{name}/undelete", || post(hoist::deleted_volumes::undelete))
+        .on_post(ANY_DEPLOYER),
     leader("/hoist/v1/data/forget", || post(hoist::data::forget)),
-    leader("/hoist/v1/backups", || get(hoist::backups::list)),
-    leader("/hoist/v1/backups/{name}", || post(hoist::backups::run)),
-    leader("/hoist/v1/backups/{name}/restore", || post(hoist::backups::restore)),
-    leader("/hoist/v1/backups/{name}/drill", || post(hoist::backups::drill)),
-    leader("/hoist/v1/backup-jobs", || get(hoist::backups::jobs)),
-    leader("/hoist/v1/backup-jobs/{name}/cancel", || post(hoist::backups::cancel)),
+    leader("/hoist/v1/backups", || get(hoist::backups::list)).on_get(ANY_ROLE),
+    leader("/hoist/v1/backups/{name}", || post(hoist::backups::run)).on_post(ANY_DEPLOYER),
+    leader("/hoist/v1/backups/{name}/restore", || post(hoist::backups::restore)).on_post(ANY_DEPLOYER),
+    leader("/hoist/v1/backups/{name}/drill", || post(hoist::backups::drill)).on_post(ANY_DEPLOYER),
+    leader("/hoist/v1/backup-jobs", || get(hoist::backups::jobs)).on_get(ANY_ROLE),
+    leader("/hoist/v1/backup-jobs/{name}/cancel", || post(hoist::backups::cancel)).on_post(ANY_DEPLOYER),
     leader("/hoist/v1/backup-targets", || get(hoist::backup_targets::list)),
     leader("/hoist/v1/backup-targets/{name}", || put(hoist::backup_targets::add).delete(hoist::backup_targets::remove)),
     leader("/hoist/v1/backup-targets/{name}/key", || post(hoist::backup_targets::key)),
@@ -248,24 +252,43 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/services/{id}/rebalance", || post(services::change::rebalance)),
     leader("/hoist/v1/secrets/{id}/rotate", || post(files::rotate::<Secret>)),
     leader("/hoist/v1/configs/{id}/rotate", || post(files::rotate::<Config>)),
-    leader("/hoist/v1/projects", || get(hoist::projects::list)),
-    leader("/hoist/v1/projects/{name}", || get(hoist::projects::inspect)),
-    leader("/hoist/v1/projects/{name}/containers", || get(hoist::projects::containers::list)),
-    leader("/hoist/v1/projects/{name}/containers/events", || get(hoist::projects::containers::events)),
-    leader("/hoist/v1/projects/{name}/data", || get(hoist::data::of_project)),
-    leader("/hoist/v1/projects/{name}/plan", || post(hoist::projects::plan)),
-    leader("/hoist/v1/projects/{name}/up", || post(hoist::projects::up)),
-    leader("/hoist/v1/projects/{name}/publish-ports", || post(hoist::projects::publish_ports)),
-    here("/hoist/v1/projects/{name}/accept-deleted-paths", || post(hoist::deleted_paths::accept_for_restart)),
-    leader("/hoist/v1/projects/{name}/create", || post(hoist::projects::create)),
-    leader("/hoist/v1/projects/{name}/revisions", || get(hoist::projects::revisions)),
-    leader("/hoist/v1/projects/{name}/rollback", || post(hoist::projects::rollback)),
-    leader("/hoist/v1/projects/{name}/rollback-plan", || get(hoist::projects::rollback_plan)),
-    leader("/hoist/v1/projects/{name}/down", || post(hoist::projects::down)),
-    leader("/hoist/v1/projects/{name}/stop", || post(hoist::projects::stop)),
-    leader("/hoist/v1/projects/{name}/start", || post(hoist::projects::start)),
-    leader("/hoist/v1/projects/{name}/scale", || post(hoist::projects::scale)),
-    leader("/hoist/v1/projects/{name}/rm", || post(hoist::projects::rm)),
+    leader("/hoist/v1/projects", || get(hoist::projects::list)).on_get(ANY_ROLE.filtered(Filter::Projects)),
+    leader("/hoist/v1/projects/{name}", || get(hoist::projects::inspect))
+        .on_get(view(Project).filtered(Filter::Project)),
+    leader("/hoist/v1/projects/{name}/containers", || get(hoist::projects::containers::list))
+        .on_get(view(Project).filtered(Filter::ProjectContainers)),
+    leader("/hoist/v1/projects/{name}/containers/events", || get(hoist::projects::containers::events))
+        .on_get(view(Project).filtered(Filter::ProjectEvents)),
+    leader("/hoist/v1/projects/{name}/data", || get(hoist::data::of_project)).on_get(view(Project)),
+    leader("/hoist/v1/projects/{name}/plan", || post(hoist::projects::plan)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/up", || post(hoist::projects::up)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/publish-ports", || post(hoist::projects::publish_ports)).on_post(deploy(Project)),
+    here("/hoist/v1/projects/{name}/accept-deleted-paths", || post(hoist::deleted_paths::accept_for_restart))
+        .on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/create", || post(hoist::projects::create)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/revisions", || get(hoist::projects::revisions))
+        .on_get(view(Project).filtered(Filter::Revisions)),
+    leader("/hoist/v1/projects/{name}/rollback", || post(hoist::projects::rollback)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/rollback-plan", || get(hoist::projects::rollback_plan)).on_get(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/down", || post(hoist::projects::down)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/stop", || post(hoist::projects::stop)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/start", || post(hoist::projects::start)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/scale", || post(hoist::projects::scale)).on_post(deploy(Project)),
+    leader("/hoist/v1/projects/{name}/rm", || post(hoist::projects::rm)).on_post(deploy(Project)),
+    // Hoist's own API: users and their rights.
+    here("/hoist/v1/access", || get(access::handlers::show)).on_get(ANY_USER),
+    leader("/hoist/v1/access/rules", || get(access::handlers::rules).put(access::handlers::set_rules)),
+    leader("/hoist/v1/tokens", || get(access::handlers::tokens).post(access::handlers::create_token)),
+    leader("/hoist/v1/tokens/{name}", || delete(access::handlers::remove_tokens)),
+    here("/hoist/v1/audit", || get(timeline::read::audit)),
+    // The cluster's own registry.
+    here("/v2/", || get(registry::protocol::greet)).on_get(ANY_ROLE),
+    here("/v2/{*path}", || any(registry::protocol::answer)).on_any(deploy(Repository)),
+    leader("/hoist/v1/registry/images", || get(registry::commands::list)).on_get(ANY_ROLE),
+    leader("/hoist/v1/registry/images/{*name}", || delete(registry::commands::remove)).on_delete(deploy(Repository)),
+    leader("/hoist/v1/registry/prune", || post(registry::commands::prune)).on_post(ANY_DEPLOYER),
+    here("/hoist/v1/node/registry", || post(registry::node::answer)),
+    here("/hoist/v1/node/registry/{digest}", || get(registry::node::send_blob).put(registry::node::receive_blob)),
     // Hoist's own API: jobs and their queue.
     leader("/hoist/v1/jobs", || get(hoist::jobs::list).post(hoist::jobs::submit)).for_workers(),
     leader("/hoist/v1/jobs/{name}", || get(hoist::jobs::inspect).delete(hoist::jobs::remove)).for_workers(),
@@ -304,42 +327,6 @@ const ROUTES: &[ApiRoute] = &[
     leader("/hoist/v1/usage/budgets", || get(hoist::jobs::budgets)).for_workers(),
 ];
 
-/// Returns a route that is answered by the node that receives the request.
-const fn here(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
-    ApiRoute { path, place: RouteTarget::Here, for_workers: false, methods }
-}
-
-/// Returns a route that is answered by the node that runs the container in the path.
-const fn container(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
-    ApiRoute { place: RouteTarget::ContainersNode(InPath), ..here(path, methods) }
-}
-
-/// Returns a route that is answered by the node that runs the process in the path, which must exist already.
-const fn process(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
-    ApiRoute { place: RouteTarget::ContainersNode(ByExec), ..here(path, methods) }
-}
-
-/// Returns a route that is answered by the node that runs the container in the body.
-const fn container_in_body(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
-    ApiRoute { place: RouteTarget::ContainersNode(InBody), ..here(path, methods) }
-}
-
-/// Returns a route that is answered by the cluster's leader, except for reads.
-const fn leader(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
-    ApiRoute { place: RouteTarget::Leader, ..here(path, methods) }
-}
-
-/// Returns a route that is answered by the leader for networks that span the cluster, and here for a node's own.
-const fn network(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
-    ApiRoute { place: RouteTarget::LeaderIfSpanning, ..here(path, methods) }
-}
-
-impl ApiRoute {
-    const fn for_workers(self) -> Self {
-        Self { for_workers: true, ..self }
-    }
-}
-
 /// Returns a router with the whole API.
 pub fn router(state: ApiState) -> Router {
     let mut places = BTreeMap::<RouteTarget, Router<ApiState>>::new();
@@ -347,7 +334,7 @@ pub fn router(state: ApiState) -> Router {
         let routes = places.remove(&route.place).unwrap_or_default();
         places.insert(route.place, routes.route(route.path, (route.methods)()));
     }
-    places
+    let admitted: Router = places
         .into_iter()
         .fold(Router::new(), |all, (place, routes)| all.merge(place.apply(routes, &state)))
         .fallback(not_found)
@@ -355,10 +342,17 @@ pub fn router(state: ApiState) -> Router {
         .layer(middleware::from_fn_with_state(state.clone(), workers::to_manager))
         .layer(middleware::from_fn_with_state(state.clone(), history::record_change))
         .layer(middleware::from_fn_with_state(state.clone(), unprivileged::admit))
-        .layer(middleware::from_fn(in_request_span))
         // Archives have no size limit; handlers that read JSON have their own.
         .layer(DefaultBodyLimit::disable())
-        .with_state(state)
+        .with_state(state.clone());
+
+    let gate = middleware::from_fn_with_state((state, admitted.clone()), access::admit);
+    admitted.layer(gate).layer(middleware::from_fn(in_request_span))
+}
+
+/// Returns the paths of all routes.
+pub fn route_paths() -> impl Iterator<Item = &'static str> {
+    ROUTES.iter().map(|route| route.path)
 }
 
 /// Returns the route that has this path in the table.
@@ -381,6 +375,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::proxy::ContainerLocator::{ByExec, InPath};
 
     #[test]
     fn route_paths_contain_the_id_their_target_needs() {

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::FutureExt;
+use hoist_link::access::without_token;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
@@ -27,6 +28,7 @@ use super::{
     stream::{
         connection::{ClientConnection, ClientSocket},
         disconnect::DisconnectWatcher,
+        handle::ConnectionHandle,
         unread_body,
     },
     version,
@@ -139,12 +141,28 @@ pub async fn serve_tunnel(stream: DuplexStream, router: Router, stop: Cancellati
 
 async fn connection(arrival: AcceptedConnection, router: Router, stop: CancellationToken) {
     let Some((stream, peer)) = arrival.authenticate().await else { return };
+    serve_client(stream, peer, ConnectionHandle::default(), router, stop).await;
+}
+
+/// Serves a connection until it ends, is upgraded, or is closed through its handle.
+pub(crate) async fn serve_client(
+    stream: ClientSocket,
+    peer: ClientIdentity,
+    handle: ConnectionHandle,
+    router: Router,
+    stop: CancellationToken,
+) {
     let client = DisconnectWatcher::of(&stream);
-    let Ok(Ok(stream)) = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, ClientConnection::open(stream)).await else {
+    let Ok(Ok(mut stream)) = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, ClientConnection::open(stream)).await else {
         return;
     };
+    stream.attach(&handle);
+
+    let is_on_endpoint = matches!(peer, ClientIdentity::Anonymous { .. });
+    let of_requests = handle.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
+        request.extensions_mut().insert(of_requests.clone());
         let (router, client) = (router.clone(), client.clone());
         async move {
             let response = answer(router, unread_body::read_to_end(request)).await?;
@@ -155,13 +173,15 @@ async fn connection(arrival: AcceptedConnection, router: Router, stop: Cancellat
         }
     });
     let mut builder = http1::Builder::new();
-    // A client may close its sending side after the request, and still read the response.
-    builder.half_close(true).timer(TokioTimer::new()).max_buf_size(128 << 10);
+    // A client may close its sending side after the request, and still read the response. The endpoint has only so many
+    // connections, and takes that for the end of one.
+    builder.half_close(!is_on_endpoint).timer(TokioTimer::new()).max_buf_size(128 << 10);
     // The timeout would also end connections that clients keep for their next request.
     builder.header_read_timeout(None);
     let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
+        () = handle.closed() => return,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -173,11 +193,11 @@ async fn connection(arrival: AcceptedConnection, router: Router, stop: Cancellat
 }
 
 async fn answer(router: Router, mut request: Request<Body>) -> Result<Response, Infallible> {
-    client_identity::strip_unprivileged(&mut request);
+    client_identity::strip_caller_prefix(&mut request);
     let mut response = match version::strip(&mut request) {
         Ok(()) => {
             link_names::escape(&mut request);
-            tracing::debug!(method = %request.method(), path = request.uri().path(), "request");
+            tracing::debug!(method = %request.method(), path = without_token(request.uri().path()), "request");
             match AssertUnwindSafe(router.oneshot(request)).catch_unwind().await {
                 Ok(Ok(response)) => with_json_error(response).await,
                 Ok(Err(never)) => match never {},

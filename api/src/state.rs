@@ -42,6 +42,9 @@ pub struct ApiStateParts {
     pub volume_work: VolumeWork,
     pub backups: hoist_backup::NodeBackups,
     pub input_meters: InputMeters,
+    pub access: crate::access::AccessState,
+    /// The blobs of the cluster's own registry that this node keeps.
+    pub registry: crate::registry::BlobShelf,
     pub problems: crate::problems::ProblemCache,
     /// Set once the dashboard has been created, which needs this state itself.
     pub dashboard: OnceLock<Arc<dyn DashboardControl>>,
@@ -94,12 +97,16 @@ impl ApiState {
         Self(Arc::new(parts))
     }
 
-    /// Returns the control plane if this node is a manager. It acts in the name of the user of the current request.
+    /// Returns the control plane if this node is a manager. It acts in the name of the user of the current request, and
+    /// with their rights.
     ///
     /// # Errors
     /// Fails on a worker; the message says where to run the command instead.
     pub fn control(&self) -> Result<ControlApi, ApiError> {
-        let control = self.member.control().map(|control| control.on_behalf_of(history::requester()));
+        let control = self
+            .member
+            .control()
+            .map(|control| control.on_behalf_of(history::requester()).with_rights(crate::access::rights()));
         control.ok_or_else(|| {
             if self.member.membership_info().state == "locked" {
                 return ApiError::unavailable("This manager is locked. Unlock it with \"hoist swarm unlock\".");

@@ -51,6 +51,8 @@ struct NextCheck {
     policy: FollowPolicy,
     spec_hash: String,
     login: Option<RegistryAuth>,
+    /// The last change of its repository, if that is in the cluster's own registry.
+    pushed: Option<u64>,
     at: Timestamp,
     /// The number of checks in a row that have failed.
     failures: u32,
@@ -64,6 +66,21 @@ impl NextCheck {
             && self.spec_hash == service.spec_hash
             && self.login == service.spec.task.registry_auth
     }
+}
+
+/// Returns the version of the newest record of a followed repository, so that a push is noticed at once. A service with a
+/// schedule waits for that.
+fn last_push(leader: &Leader, policy: &FollowPolicy) -> Option<u64> {
+    leader.view(|tables| {
+        let domain = tables.access_rules()?.registry_domain().filter(|_| policy.cron.is_none())?;
+        let reference =
+            hoist_image::Reference::parse(&policy.image).ok().filter(|reference| reference.domain() == domain)?;
+        tables
+            .manifests()
+            .by(hoist_store::RecordIndex::Name, reference.path())
+            .map(|manifest| manifest.meta.version)
+            .max()
+    })
 }
 
 fn follows(service: &Service) -> bool {
@@ -85,7 +102,7 @@ pub(crate) async fn run(leader: &Leader) {
             let Some(service) = leader.view(|tables| tables.services().get(id).cloned()) else { continue };
             let Some(policy) = service.spec.follow.as_deref().filter(|_| follows(&service)) else { continue };
 
-            let planned = next.get(id).filter(|next| next.is_for(&service));
+            let planned = next.get(id).filter(|next| next.is_for(&service) && next.pushed == last_push(leader, policy));
             if planned.is_some_and(|next| next.at > leader.now()) || is_changing(&service) {
                 continue;
             }
@@ -104,6 +121,7 @@ async fn check_service(
     policy: &FollowPolicy,
     planned: Option<&NextCheck>,
 ) -> NextCheck {
+    let pushed = last_push(leader, policy);
     // A check outside the schedule only starts the clocks of the images that it finds.
     let is_due = |next: &&NextCheck| next.failures == 0 || is_within(next.scheduled, SCHEDULE_WINDOW, leader.now());
     let due = planned.filter(is_due).map(|next| next.scheduled);
@@ -112,6 +130,7 @@ async fn check_service(
 
     let regular = next_check(policy, leader.now(), result.as_ref().ok().copied().flatten());
     let mut next = NextCheck {
+        pushed,
         policy: policy.clone(),
         spec_hash: service.spec_hash.clone(),
         login: service.spec.task.registry_auth.clone(),

@@ -57,6 +57,7 @@ async fn lead(leader: &Leader) {
         supervise("autoscaling", || autoscale::run(leader)),
         supervise("prefetching", || prefetch::run(leader)),
         supervise("image copies", || leader.control.keep_image_copies()),
+        supervise("registry", || hoist_api::registry::keep_blobs(&leader.state, &leader.control)),
         supervise("sessions", || sessions::run(leader)),
         supervise("health checks", || node_health::checks::run(leader)),
         supervise("admission of jobs", || node_health::admission::run(leader)),

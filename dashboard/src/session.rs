@@ -7,6 +7,7 @@ use std::{
 };
 
 use hoist_api::client_identity::ClientIdentity;
+use hoist_proto::spec::{ProjectRole, UserRights};
 use hoist_toolbox::{hex, random};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -27,15 +28,34 @@ pub struct BrowserSessions {
     open: Mutex<HashMap<SecretHash, Arc<BrowserSession>>>,
 }
 
-/// A browser that is signed in.
+/// A browser that is signed in. Each request of a member gets a copy, with the rights of that moment.
+#[derive(Clone)]
 pub struct BrowserSession {
-    /// The local user on whose behalf the session acts: the user who ran `hoist dashboard`.
+    /// The local user on whose behalf the session acts: the user who ran `hoist dashboard`, or the member.
     pub peer: ClientIdentity,
     /// The user who signed in with a password, and their role.
     pub user: Option<(String, DashboardRole)>,
+    pub membership: Option<Membership>,
     key: SecretHash,
     ends: Instant,
-    notices: Mutex<Vec<FlashNotice>>,
+    notices: Arc<Mutex<Vec<FlashNotice>>>,
+}
+
+/// What the access rules give the user of one request.
+#[derive(Clone)]
+pub struct Membership {
+    pub rights: Arc<UserRights>,
+    /// The project that the request is about, if it is about one.
+    pub project: Option<String>,
+}
+
+impl Membership {
+    fn may_deploy(&self) -> bool {
+        match &self.project {
+            Some(project) => self.rights.may(ProjectRole::Deploy, project),
+            None => self.rights.projects.values().any(|grant| grant.role == ProjectRole::Deploy),
+        }
+    }
 }
 
 /// The outcome of an action, which the next page shows.
@@ -83,7 +103,7 @@ impl BrowserSessions {
             Some((name, _)) => peer.on_behalf_of(name),
             None => peer,
         };
-        let session = BrowserSession { peer, user, key: key(&secret), ends, notices: Mutex::default() };
+        let session = BrowserSession { peer, user, membership: None, key: key(&secret), ends, notices: Arc::default() };
         let mut open = lock(&self.open);
         open.retain(|_, session| !session.is_over());
         open.insert(session.key, Arc::new(session));
@@ -115,9 +135,15 @@ impl BrowserSession {
         Instant::now() >= self.ends
     }
 
-    /// Returns whether the session may make changes.
+    /// Returns the session for one request of a member.
+    pub fn for_member(&self, peer: ClientIdentity, membership: Membership) -> Self {
+        Self { peer, membership: Some(membership), ..self.clone() }
+    }
+
+    /// Returns whether the session may make changes; for a member, in the request's project.
     pub fn may_act(&self) -> bool {
         self.user.as_ref().is_none_or(|(_, role)| *role == DashboardRole::Act)
+            && self.membership.as_ref().is_none_or(Membership::may_deploy)
     }
 
     /// Returns the name of the session's user.
@@ -147,11 +173,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sign_in_link_is_single_use_and_expires() {
         let sessions = BrowserSessions::default();
-        let token = sessions.create_sign_in_token(ClientIdentity::default());
+        let token = sessions.create_sign_in_token(ClientIdentity::of_daemon());
         let secret = sessions.redeem_token(&token).unwrap();
         assert!(sessions.redeem_token(&token).is_none());
         assert!(sessions.find(&secret).is_some() && sessions.find(&token).is_none());
-        let late = sessions.create_sign_in_token(ClientIdentity::default());
+        let late = sessions.create_sign_in_token(ClientIdentity::of_daemon());
         tokio::time::advance(SIGN_IN_LINK_TTL).await;
         assert!(sessions.redeem_token(&late).is_none());
         tokio::time::advance(SESSION_TTL).await;
@@ -161,7 +187,7 @@ mod tests {
     #[tokio::test]
     async fn signing_out_ends_the_session() {
         let sessions = BrowserSessions::default();
-        let secret = sessions.redeem_token(&sessions.create_sign_in_token(ClientIdentity::default())).unwrap();
+        let secret = sessions.redeem_token(&sessions.create_sign_in_token(ClientIdentity::of_daemon())).unwrap();
         let session = sessions.find(&secret).unwrap();
         assert!(sessions.has(&session));
         sessions.end_session(&session);

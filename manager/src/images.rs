@@ -1,7 +1,7 @@
 //! Ensures that images, external networks, external volumes and claimed data exist before containers are created or
 //! replaced.
 
-use std::{future::Future, pin::Pin, time::Duration};
+use std::{collections::BTreeMap, future::Future, pin::Pin, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
@@ -11,6 +11,11 @@ use hoist_proto::{
     },
 };
 use tokio::sync::mpsc::Sender;
+
+/// A search that may find nothing.
+type Lookup<'a, T> = Pin<Box<dyn Future<Output = Option<T>> + Send + 'a>>;
+
+type Labels = BTreeMap<String, String>;
 
 /// An image that a service needs.
 #[derive(Debug, Clone, Copy)]
@@ -173,6 +178,18 @@ pub trait ImageSource: Send + Sync + 'static {
     /// Whether this machine has a network, a volume or a container of that name; `None` when that is not known.
     fn has<'a>(&'a self, kind: ResourceKind, name: &'a str) -> Pin<Box<dyn Future<Output = Option<bool>> + Send + 'a>> {
         let _ = (kind, name);
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the labels of a volume or a network that this machine has, or else of a volume on that node.
+    fn labels_of<'a>(&'a self, kind: ResourceKind, name: &'a str, holder: Option<&'a Node>) -> Lookup<'a, Labels> {
+        let _ = (kind, name, holder);
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the labels of an image on this machine, and whether it has come from a registry.
+    fn image_labels<'a>(&'a self, image: &'a str) -> Lookup<'a, (Labels, bool)> {
+        let _ = image;
         Box::pin(std::future::ready(None))
     }
 

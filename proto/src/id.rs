@@ -216,6 +216,12 @@ id_type!(
     /// The record of how such jobs have ended.
     BackupReportId, "backup report", "25 digits and lower-case letters", Base36);
 id_type!(
+    /// A user's token. The id is no secret.
+    TokenId, "token", "25 digits and lower-case letters", Base36);
+id_type!(
+    /// The record of a manifest in the cluster's registry.
+    ManifestId, "manifest", "25 digits and lower-case letters", Base36);
+id_type!(
     /// A queued, running or finished job.
     JobId, "job", "25 digits and lower-case letters", Base36);
 id_type!(

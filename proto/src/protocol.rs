@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(20);
+    pub const NEWEST: Self = Self(21);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -75,6 +75,9 @@ impl Protocol {
     /// The first version in which a snapshot of a directory can be sent with a job, and files can be copied out of jobs.
     /// Nodes with an older version do not run such jobs.
     pub const SENT_CODE: Self = Self(20);
+    /// The first version with access rules, tokens and the cluster's own registry. Nodes with an older version neither run
+    /// the tasks of confined users nor keep pushed images.
+    pub const ACCESS: Self = Self(21);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -133,7 +136,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 20"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 21"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

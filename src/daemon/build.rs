@@ -151,6 +151,8 @@ pub async fn build(
         volume_work: hoist_api::VolumeWork::default(),
         problems: hoist_api::problems::ProblemCache::default(),
         input_meters: hoist_api::InputMeters::default(),
+        access: hoist_api::access::AccessState::default(),
+        registry: hoist_api::registry::BlobShelf::new(roots.data.join("registry")),
         clock,
         facts: hoist_api::SharedDaemonFacts::new(facts::gather(settings, roots, pools)?),
         tasks: TaskTracker::new(),

@@ -1,6 +1,7 @@
 //! This machine's images, for the control plane.
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     pin::Pin,
     sync::{Arc, OnceLock},
@@ -326,6 +327,33 @@ impl ImageSource for LocalImages {
                 spec: container.spec,
             });
             Some(found.collect())
+        })
+    }
+
+    fn labels_of<'a>(
+        &'a self,
+        kind: ResourceKind,
+        name: &'a str,
+        holder: Option<&'a Node>,
+    ) -> Pin<Box<dyn Future<Output = Option<BTreeMap<String, String>>> + Send + 'a>> {
+        Box::pin(async move {
+            match (kind, holder) {
+                (ResourceKind::Network, _) => {
+                    self.engine.networks().inspect(name).await.ok().map(|network| network.spec.labels)
+                }
+                (_, Some(node)) => hoist_api::volume_labels_on(self.api.get()?, node, name).await,
+                (_, None) => self.volume(name).map(|volume| volume.labels),
+            }
+        })
+    }
+
+    fn image_labels<'a>(
+        &'a self,
+        image: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Option<(BTreeMap<String, String>, bool)>> + Send + 'a>> {
+        Box::pin(async move {
+            let image = self.engine.images().get(image).await.ok()?;
+            Some((image.config.config.labels, !image.repo_digests.is_empty()))
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod browser;
 mod cluster;
+mod members;
 mod plans;
 mod staying_on;
 mod stored_files;

@@ -62,7 +62,9 @@ impl<'a, W: BuildBackend> BaseImageResolver<'a, W> {
         let report = Arc::new(move |part: String, current, total| {
             let _ = events.send(BuildEvent::Progress { step, part, current, total });
         });
-        let wanted = ImageRequest { reference, platform, pull: self.request.pull, logins: self.request.logins.clone() };
+        let BuildRequest { pull, logins, confinement, .. } = self.request;
+        let wanted =
+            ImageRequest { reference, platform, pull: *pull, logins: logins.clone(), confinement: confinement.clone() };
         let image = self.worker.image(wanted, report).await;
         tell(match &image {
             Ok(_) => BuildEvent::Done { step },

@@ -40,6 +40,7 @@ pub struct ImageRequest {
     /// Whether to ask the registry even if the image exists locally.
     pub pull: bool,
     pub logins: RegistryLogins,
+    pub confinement: Option<Arc<hoist_proto::spec::Confinement>>,
 }
 
 /// Receives the progress of a transfer: its part, the bytes so far, and the total.

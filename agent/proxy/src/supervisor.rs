@@ -114,7 +114,7 @@ impl Proxy {
     pub async fn run(&self) {
         let mut tables = self.0.table.subscribe();
         loop {
-            let wanted = tables.borrow_and_update().as_ref().map(|table| (table.version, !table.services.is_empty()));
+            let wanted = tables.borrow_and_update().as_ref().map(|table| (table.version, table.needs_proxy()));
             let Some((version, has_routes)) = wanted else {
                 let _ = tables.changed().await;
                 continue;
@@ -152,7 +152,7 @@ impl Proxy {
         let sending = async {
             loop {
                 let table = tables.borrow_and_update().clone().unwrap_or_default();
-                let (is_unused, settings) = (table.services.is_empty(), self.0.settings.clone());
+                let (is_unused, settings) = (!table.needs_proxy(), self.0.settings.clone());
                 send_line(&mut writer, &ProxyCommand::Configure { settings, table: Box::new(table) }).await?;
                 if is_unused {
                     // The tasks that are stopping may finish their requests first.

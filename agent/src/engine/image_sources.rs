@@ -1,6 +1,6 @@
 //! Chooses where each image of a task comes from.
 //!
-//! An image that no registry has only comes from other nodes. Any other comes from the first of these that works:
+//! An image that no registry has only comes from other nodes, and so does one in the cluster's own registry. Any other comes from the first of these that works:
 //!
 //! 1. a node that has exactly the image of the task's definition;
 //! 2. the registry;
@@ -32,6 +32,8 @@ pub(super) enum TaskImageError {
     FilesLost,
     #[error("{}; a manager cannot fetch it either: {relayed}", chain(own))]
     NotRelayed { own: Box<Error>, relayed: RelayError },
+    #[error("no manager can provide image {image} of the cluster's registry: {relayed}")]
+    NotPushed { image: String, relayed: RelayError },
     #[error(transparent)]
     Pull(#[from] Error),
 }
@@ -99,7 +101,12 @@ impl EngineMachine {
 
         let is_sent = wanted.is_sent_files() || private_image_owner(wanted.name()).is_some();
         let fetch = ImageFetch { machine: self, wanted, reference, found };
-        if is_sent || fetch.found.is_cluster_only { fetch.copy_from_keepers().await } else { fetch.pull().await }
+        if is_sent || fetch.found.is_cluster_only {
+            return fetch.copy_from_keepers().await;
+        }
+
+        let is_for_manager = fetch.found.is_pushed && !self.inner.engine.images().reads_own_registry();
+        if is_for_manager { fetch.copy_pushed().await } else { fetch.pull().await }
     }
 }
 
@@ -124,6 +131,16 @@ impl ImageFetch<'_> {
             [node] => TaskImageError::OnlyCopyAway { node: node.clone(), image },
             nodes => TaskImageError::AllCopiesAway { nodes: nodes.to_vec(), image },
         })
+    }
+
+    /// Gets an image of the cluster's own registry on a worker.
+    async fn copy_pushed(&self) -> Result<Image, TaskImageError> {
+        if let Some(image) = self.copy(&self.found.release_id, &self.found.nodes, PullNames::TagAndDigest).await? {
+            return Ok(image);
+        }
+
+        let relayed = self.pull_through_manager(false).await?;
+        relayed.map_err(|relayed| TaskImageError::NotPushed { image: self.wanted.name().to_owned(), relayed })
     }
 
     async fn pull(&self) -> Result<Image, TaskImageError> {

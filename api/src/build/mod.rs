@@ -1,5 +1,6 @@
 //! Build support for both APIs: the builder, uploaded contexts, and results that have not been fetched yet.
 
+mod confine;
 mod fetch;
 mod logins;
 mod order;
@@ -19,6 +20,7 @@ use hoist_build::{
 use hoist_engine::{Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
+pub use confine::confine;
 pub use fetch::{check_file_size, fetch_context, read_context_file, read_ignore_file, unpack_context};
 pub use logins::ClientCredentialPrompt;
 pub use order::{plan, plans, request};

@@ -170,6 +170,7 @@ pub fn request(builds: &BuildApiState, order: BuildRequestBody) -> Result<Prepar
         resources: order.resources,
         cache_from,
         cache_to,
+        confinement: None,
     };
     Ok(PreparedBuild { request, held, results, scratch })
 }

@@ -8,14 +8,19 @@ use axum::{
 use hoist_image::Reference;
 
 use super::auth;
-use crate::{ApiState, dto::image::DistributionInspect, error::ApiError};
+use crate::{ApiState, access::Confined, dto::image::DistributionInspect, error::ApiError};
 
 pub async fn inspect(
     With(state): With<ApiState>,
+    Confined(confinement): Confined,
     Path(path): Path<String>,
     headers: HeaderMap,
 ) -> Result<Json<DistributionInspect>, ApiError> {
     let name = path.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
+    if let Some(confinement) = confinement {
+        confinement.check_image_name(name).map_err(hoist_manager::control::ControlError::from)?;
+    }
+
     let reference = Reference::parse(name)?;
     let (descriptor, platforms) =
         state.engine.images().inspect_remote(&reference, auth::from_headers(&headers)?).await?;

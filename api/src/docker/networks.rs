@@ -17,6 +17,7 @@ use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec};
 
 use crate::{
     ApiState,
+    access::Confined,
     body::JsonBody,
     dto::network as dto,
     error::ApiError,
@@ -173,7 +174,8 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
 
 pub async fn create(
     With(state): With<ApiState>,
-    JsonBody(body): JsonBody<dto::NetworkCreateRequest>,
+    Confined(confinement): Confined,
+    JsonBody(mut body): JsonBody<dto::NetworkCreateRequest>,
 ) -> Result<(StatusCode, Json<dto::NetworkCreateResponse>), ApiError> {
     if matches!(body.name.as_str(), "bridge" | "host" | "none" | "default") {
         return Err(ApiError::new(
@@ -183,6 +185,12 @@ pub async fn create(
                 body.name
             ),
         ));
+    }
+    if let Some(confinement) = &confinement {
+        let plain = spec(dto::NetworkCreateRequest { scope: String::new(), ingress: false, ..body.clone() })?;
+        let mut requested = NetworkSpec { ingress: body.ingress, ..plain };
+        state.control()?.confine_network(confinement, &mut requested).await?;
+        body.labels = requested.labels;
     }
     if spanning::is_requested(&body) {
         return spanning::create(&state, body).await;

@@ -13,8 +13,8 @@ use hoist_proto::{config_hash, label};
 use hoist_volume::{PruneOptions, Volume, VolumeStore};
 
 use crate::{
-    ApiState, body::OptionalBody, dto::volume as dto, error::ApiError, params::QueryParams, translate::time,
-    version::ApiVersion,
+    ApiState, access::Confined, body::OptionalBody, dto::volume as dto, error::ApiError, params::QueryParams,
+    translate::time, version::ApiVersion,
 };
 
 /// Calls the volume store in a thread that may block on the file system.
@@ -75,21 +75,26 @@ fn shown_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 
 pub async fn create(
     With(state): With<ApiState>,
+    Confined(confinement): Confined,
     OptionalBody(body): OptionalBody<dto::VolumeCreateRequest>,
 ) -> Result<(StatusCode, Json<dto::Volume>), ApiError> {
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request("cluster volumes are not supported"));
     }
+    let mut spec =
+        VolumeSpec { name: body.name, driver: body.driver, driver_options: body.driver_opts, labels: body.labels };
+    if let Some(confinement) = &confinement {
+        state.control()?.confine_volume(confinement, &mut spec).await?;
+    }
+
     // Compose creates a project's volumes implicitly.
-    let is_implicit = body.labels.contains_key(label::PROJECT);
+    let is_implicit = spec.labels.contains_key(label::PROJECT);
     if is_implicit
-        && body.driver_opts.is_empty()
-        && let Some(warning) = state.engine.check_new_volume(&body.name, NewVolume::Empty).await?
+        && spec.driver_options.is_empty()
+        && let Some(warning) = state.engine.check_new_volume(&spec.name, NewVolume::Empty).await?
     {
         tracing::warn!("{warning}");
     }
-    let spec =
-        VolumeSpec { name: body.name, driver: body.driver, driver_options: body.driver_opts, labels: body.labels };
     let name = spec.name.clone();
     let has_settings = !is_implicit && spec.labels.keys().any(|label| VolumeSpec::is_setting(label));
     let (action, volume) = with_volumes(&state, move |volumes| {

@@ -30,7 +30,7 @@ const UNRECORDED_ROUTES: [&str; 19] = [
 const UNRECORDED_VERBS: [&str; 6] = ["accept-deleted-paths", "attach", "host-key", "plan", "resize", "wait"];
 
 /// The objects of routes, by their beginnings. The first match counts.
-const OBJECTS: [(&str, Object); 28] = [
+const OBJECTS: [(&str, Object); 31] = [
     ("containers", Object::Container),
     ("exec", Object::Container),
     ("commit", Object::Container),
@@ -57,6 +57,9 @@ const OBJECTS: [(&str, Object); 28] = [
     ("backup-targets", Object::Other("backup target")),
     ("backup-jobs", Object::Other("backup job")),
     ("routes/acme", Object::Other("ACME account")),
+    ("access/rules", Object::Other("access rules")),
+    ("tokens", Object::Other("token of")),
+    ("registry/images", Object::PushedImage),
     ("dashboard/users", Object::Other("dashboard user")),
     ("dashboard", Object::Other("dashboard")),
 ];
@@ -126,6 +129,8 @@ pub(super) enum Object {
     Job,
     Secret,
     Config,
+    /// An image in the cluster's own registry.
+    PushedImage,
     /// Work whose phases and result the leader records.
     Workflow(&'static str),
     Other(&'static str),
@@ -135,7 +140,7 @@ impl Object {
     pub(super) fn noun(self) -> &'static str {
         match self {
             Self::Container => "container",
-            Self::Image => "image",
+            Self::Image | Self::PushedImage => "image",
             Self::Network => "network",
             Self::Volume => "volume",
             Self::Service => "service",
@@ -165,6 +170,10 @@ impl Action {
     pub(super) fn of(method: &Method, route: &str, path: &str) -> Option<Self> {
         if method.is_safe() {
             return None;
+        }
+
+        if route == "/v2/{*path}" {
+            return Self::of_registry(method, path);
         }
 
         let short = route.strip_prefix("/hoist/v1").unwrap_or(route).trim_start_matches('/');
@@ -205,6 +214,30 @@ impl Action {
             None => action(object, kind, &format!("changed with {method} {route}")),
         }
     }
+
+    /// Of all the requests of a push, only that for the manifest changes what the registry has.
+    fn of_registry(method: &Method, path: &str) -> Option<Self> {
+        let (kind, participle) =
+            if method == Method::DELETE { (EntryKind::Deletion, "removed") } else { (EntryKind::Change, "pushed") };
+        let is_manifest = path.rsplit('/').nth(1) == Some("manifests");
+        is_manifest.then(|| Self {
+            object: Object::PushedImage,
+            kind,
+            verb: String::new(),
+            participle: participle.to_owned(),
+        })
+    }
+
+    /// Returns what is only recorded for users who are no admins: it leaves nothing behind, but shows what they have had.
+    pub(super) fn of_member(method: &Method, route: &str) -> Option<Self> {
+        let (object, participle) = match (method.as_str(), route) {
+            ("POST", "/hoist/v1/build") => (Object::Other("an image"), "built"),
+            ("GET", "/containers/{id}/archive" | "/containers/{id}/export") => (Object::Container, "copied from"),
+            (_, "/containers/{id}/attach" | "/containers/{id}/attach/ws") => (Object::Container, "attached to"),
+            _ => return None,
+        };
+        Some(Self { object, kind: EntryKind::Change, verb: String::new(), participle: participle.to_owned() })
+    }
 }
 
 /// Describes the routes whose paths do not read as an object and a verb.
@@ -220,6 +253,7 @@ fn irregular(method: &Method, route: &str) -> Option<(Object, EntryKind, &'stati
         (_, "volumes/prune") => pruned("volumes"),
         (_, "build/prune") => pruned("build caches"),
         (_, "logs/prune") => pruned("kept logs"),
+        (_, "registry/prune") => pruned("pushed images"),
         (_, "logs/history") => (Object::Project, EntryKind::Deletion, "cleared of its kept logs"),
         (_, "backups/{name}") => requested("backup of", EntryKind::Backup),
         (_, "backups/{name}/restore") => requested("restore of", EntryKind::Backup),

@@ -7,7 +7,8 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_manager::chronicle::without_output;
-use hoist_timeline::{Entry, Severity};
+use hoist_proto::spec::NotAllowed;
+use hoist_timeline::{Entry, EntryKind, Severity};
 use hoist_toolbox::json;
 use serde_json::Value;
 
@@ -111,10 +112,20 @@ impl PendingChange {
         let entry = match outcome {
             // It keeps the time of the request, and so comes before its effects.
             Outcome::Done(_) => Entry { what: format!("{was} {participle}"), ..entry },
-            Outcome::Detached => Entry { what: format!("is being {participle}"), ..entry }
-                .because("the client did not wait for the result"),
-            Outcome::Unknown => Entry { what: format!("{was} to be {participle}"), ..entry }
-                .because("the connection ended before the result was known"),
+            Outcome::Detached => Entry { what: format!("is being {participle}"), ..entry }.because(Entry::DETACHED),
+            Outcome::Unknown => {
+                Entry { what: format!("{was} to be {participle}"), ..entry }.because(Entry::DISCONNECTED)
+            }
+            Outcome::Failed(why) if NotAllowed::is_reported_in(&why) => {
+                let what = format!("may not be {participle}");
+                Entry {
+                    kind: EntryKind::Refusal,
+                    severity: Severity::Warning,
+                    what,
+                    cause: Some(without_output(&why)),
+                    ..entry
+                }
+            }
             Outcome::Failed(why) => {
                 // The errors about channels, targets and the like may quote an address with a token in it.
                 let may_quote = !matches!(action.object, Object::Other(_)) && !why.is_empty();

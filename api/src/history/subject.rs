@@ -6,10 +6,11 @@ use axum::{
     RequestExt,
     extract::{Query, RawPathParams, Request},
 };
+use hoist_link::access::without_token;
 use hoist_manager::chronicle;
 use hoist_proto::{
     label,
-    spec::{Availability, Config, Node, Role, Secret, Service, ServiceMode, Task},
+    spec::{Availability, Config, Node, Role, Secret, Service, ServiceMode, Task, repository_project},
 };
 use hoist_store::{Record, Tables};
 use hoist_timeline::{Entry, EntryKind, LogPointer};
@@ -17,10 +18,10 @@ use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::actions::{Action, Object};
-use crate::{ApiState, body, error::ApiError};
+use crate::{ApiState, access, body, client_identity::ClientIdentity, error::ApiError};
 
 /// The parameters and fields in which a request names its object, if its path does not.
-const NAME_KEYS: [&str; 8] = ["name", "Name", "container", "fromImage", "repo", "image", "source", "project"];
+const NAME_KEYS: [&str; 9] = ["name", "Name", "container", "fromImage", "repo", "image", "source", "project", "user"];
 /// A shorter text is taken for a name, and not for the beginning of an id.
 const MIN_ID_PREFIX: usize = 4;
 
@@ -46,7 +47,7 @@ impl RequestedChange {
     pub(super) async fn read(
         state: &ApiState,
         mut action: Action,
-        user: &str,
+        peer: &ClientIdentity,
         mut request: Request,
     ) -> Result<(Self, Request), ApiError> {
         let Query(query) = Query::<Value>::try_from_uri(request.uri()).unwrap_or_default();
@@ -67,7 +68,11 @@ impl RequestedChange {
         }
         add_details(&mut action, &query, &fields);
 
-        let entry = Entry::new(state.now(), action.kind, "", "").by(user);
+        let name = without_token(&name).to_owned();
+        let entry = Entry {
+            project: access::project_of_request(request.extensions()),
+            ..peer.sign(Entry::new(state.now(), action.kind, "", ""))
+        };
         let outlasts_client = action.object == Object::Project && query["interruptible"].is_null();
         let mut change = Self { action, entry, outlasts_client, name, before: None };
         change.look_up(state);
@@ -84,6 +89,10 @@ impl RequestedChange {
             }
             _ => None,
         };
+        // The answer also has the token itself.
+        if let Some(id) = answer["id"].as_str().filter(|_| self.action.verb == "tokens") {
+            self.action.participle = format!("created with the id {id}");
+        }
         if let Some(name) = created {
             self.name = name;
             return self.look_up(state);
@@ -103,7 +112,8 @@ impl RequestedChange {
     fn look_up(&mut self, state: &ApiState) {
         let found = if self.name.is_empty() { None } else { self.find(state) };
         let found = found.unwrap_or_else(|| self.named(&self.name));
-        self.entry = Entry { time: self.entry.time, user: self.entry.user.take(), ..found };
+        let Entry { time, user, token, address, project, .. } = self.entry.clone();
+        self.entry = Entry { time, user, token, address, project: found.project.clone().or(project), ..found };
 
         let is_local = matches!(self.action.object, Object::Image | Object::Volume)
             || matches!(self.action.verb.as_str(), "prune" | "init" | "join" | "leave" | "unlock");
@@ -159,6 +169,14 @@ impl RequestedChange {
             Object::Project => Some(self.named(name).in_project(name)),
             Object::Secret => in_tables(&|tables| Some(self.named(&by_name_or_id::<Secret>(tables, name)?.name))),
             Object::Config => in_tables(&|tables| Some(self.named(&by_name_or_id::<Config>(tables, name)?.name))),
+            Object::PushedImage => {
+                let name = match name.rsplit_once("/manifests/") {
+                    Some((repository, digest)) if digest.contains(':') => format!("{repository}@{digest}"),
+                    Some((repository, tag)) => format!("{repository}:{tag}"),
+                    None => name.to_owned(),
+                };
+                Some(self.named(&name).in_project(repository_project(&name)))
+            }
             Object::Image | Object::Other(_) => None,
         }
     }
@@ -180,7 +198,7 @@ fn has_telling_body(action: &Action) -> bool {
     match action.object {
         Object::Project => matches!(verb, "down" | "rm" | "scale" | "start" | "stop"),
         Object::Network | Object::Secret | Object::Config | Object::Service => verb == "create",
-        _ => matches!(verb, "exec" | "sessions" | "users" | "forget" | "distribute"),
+        _ => matches!(verb, "exec" | "sessions" | "users" | "forget" | "distribute" | "tokens"),
     }
 }
 

@@ -19,6 +19,7 @@ use hoist_build::{
     },
 };
 use hoist_image::archive::{ArchiveOptions, archive as pack};
+use hoist_proto::spec::Confinement;
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
 use tokio_util::io::SyncIoBridge;
@@ -26,6 +27,7 @@ use tokio_util::io::SyncIoBridge;
 use crate::body::NullPreservingBody;
 use crate::{
     ApiState,
+    access::Confined,
     build::{self, ClientCredentialPrompt, PendingBuildData, ReadyContext, RunningBuild},
     docker::images::{archive, reader},
     dto::build::{
@@ -47,10 +49,14 @@ const MAX_FILE_LIST_BYTES: usize = 256 << 20;
 /// `POST /hoist/v1/build/contexts?key=…`: receives the list of a directory's files, and returns the missing ones.
 pub async fn begin(
     With(state): With<ApiState>,
+    Confined(confinement): Confined,
     params: QueryParams,
     body: Body,
 ) -> Result<Json<ContextUploadResponse>, ApiError> {
-    let key = params.text("key").ok_or_else(|| ApiError::bad_request("missing parameter: key"))?.to_owned();
+    let key = params.text("key").ok_or_else(|| ApiError::bad_request("missing parameter: key"))?;
+    // The files that were sent under a key are taken for unchanged by their sizes and times.
+    let key =
+        confinement.map_or_else(|| key.to_owned(), |confinement| format!("project {}: {key}", confinement.project));
     let bytes = axum::body::to_bytes(body, MAX_FILE_LIST_BYTES)
         .await
         .map_err(|error| ApiError::bad_request(format!("cannot read the list of files: {error}")))?;
@@ -126,12 +132,20 @@ pub async fn forget(With(state): With<ApiState>, Path(id): Path<String>) -> Resu
 }
 
 /// `POST /hoist/v1/build`.
-pub async fn build(With(state): With<ApiState>, body: Body) -> Result<Response, ApiError> {
+pub async fn build(
+    With(state): With<ApiState>,
+    Confined(confinement): Confined,
+    body: Body,
+) -> Result<Response, ApiError> {
     let bytes = axum::body::to_bytes(body, 64 << 20)
         .await
         .map_err(|error| ApiError::bad_request(format!("cannot read the build request: {error}")))?;
-    let order: BuildRequestBody =
+    let mut order: BuildRequestBody =
         json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid build request: {error}")))?;
+    if let Some(confinement) = &confinement {
+        build::confine(&state.control()?, confinement, &mut order)?;
+    }
+
     let lines = async_stream::stream! {
         match checks(&state, &order).await {
             Err(failure) => yield line(&BuildLine::Error(failure)),
@@ -148,7 +162,7 @@ pub async fn build(With(state): With<ApiState>, body: Body) -> Result<Response, 
                     let message = BUILD_CHECKS_FAILED_MESSAGE.to_owned();
                     yield line(&BuildLine::Error(BuildFailure { message, ..BuildFailure::default() }));
                 } else if !order.check {
-                    for await piece in carry_out(state, order) {
+                    for await piece in carry_out(state, order, confinement) {
                         yield piece;
                     }
                 }
@@ -164,7 +178,11 @@ fn line(line: &BuildLine) -> std::io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-fn carry_out(state: ApiState, order: BuildRequestBody) -> impl futures_util::Stream<Item = std::io::Result<Bytes>> {
+fn carry_out(
+    state: ApiState,
+    order: BuildRequestBody,
+    confinement: Option<Confinement>,
+) -> impl futures_util::Stream<Item = std::io::Result<Bytes>> {
     async_stream::stream! {
         let answers = order.answers_logins;
         let mut ordered = match build::request(&state.builds, order) {
@@ -174,6 +192,7 @@ fn carry_out(state: ApiState, order: BuildRequestBody) -> impl futures_util::Str
                 return;
             }
         };
+        ordered.request.confinement = confinement.map(Arc::new);
         let (results, scratch) = (ordered.results.clone(), Arc::clone(&ordered.scratch));
         let (lines, mut questions) = tokio::sync::mpsc::unbounded_channel();
         if answers {

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use hoist_engine::{EventActor, NewVolume};
 use hoist_manager::control::ControlApi;
 use hoist_proto::spec::{DeletedVolume, DeletedVolumeList, DeletionCause, Node};
+use hoist_proto::spec::{ProjectRole, VolumeSpec};
 use hoist_toolbox::{blocking, chain};
 
 use super::{
@@ -75,6 +76,7 @@ impl ClusterTrash {
                 Err(error) => trash.warnings.push(chain(&error)),
             }
         }
+        trash.volumes.retain(|(_, volume)| control.may(ProjectRole::View, volume.project.as_deref()));
         trash.volumes.sort_by_key(|(_, volume)| std::cmp::Reverse(volume.deleted));
         Ok(trash)
     }
@@ -97,7 +99,7 @@ impl ClusterTrash {
 
 /// `GET /hoist/v1/deleted-volumes`
 pub async fn list(With(state): With<ApiState>) -> Result<Json<DeletedVolumeList>, ApiError> {
-    let Some(control) = state.member.control() else {
+    let Ok(control) = state.control() else {
         let volumes = with_volumes(&state, |store| Ok(store.deleted())).await?;
         return Ok(Json(DeletedVolumeList { volumes, warnings: Vec::new() }));
     };
@@ -114,7 +116,7 @@ pub async fn undelete(
     params: QueryParams,
 ) -> Result<Json<String>, ApiError> {
     let new_name = params.text("as").map(str::to_owned);
-    let Some(control) = state.member.control() else {
+    let Ok(control) = state.control() else {
         return Ok(Json(undelete_on_worker(&state, wanted, new_name).await?));
     };
 
@@ -131,9 +133,13 @@ pub async fn undelete(
 
     let name = new_name.clone().unwrap_or_else(|| latest.name.clone());
     let is_anonymous = latest.is_anonymous && new_name.is_none();
+    if let Some(confinement) = control.confinement(latest.project.as_deref().unwrap_or_default())? {
+        control.confine_volume(&confinement, &mut VolumeSpec { name: name.clone(), ..VolumeSpec::default() }).await?;
+    }
     if state.member.is_active() && is_on_any_node(&state, &control, &name).await {
         return Err(hoist_volume::Error::NameTaken(name).into());
     }
+    copies.retain(|(_, volume)| control.may(ProjectRole::Deploy, volume.project.as_deref()));
     if new_name.is_some() {
         copies.truncate(1);
     }

@@ -22,7 +22,7 @@ use crate::{
     dto::device::{DeviceHolderEntry, DeviceListEntry, DeviceListResponse, DeviceProcessEntry, DeviceSelectionBody},
     error::ApiError,
     params::QueryParams,
-    proxy::to_node,
+    proxy::ask_node,
     user_database,
 };
 
@@ -216,7 +216,7 @@ async fn elsewhere(
         .header(header::CONTENT_LENGTH, body.len())
         .body(Body::from(body))
         .map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(Some(to_node(state, &node, request).await?))
+    Ok(Some(ask_node(state, &node, request).await?))
 }
 
 /// Returns the devices of one kind as a CDI specification.

@@ -52,7 +52,7 @@ pub async fn call_node<C: NodeCall>(state: &ApiState, node: &Node, call: C) -> R
     })
 }
 
-pub(super) fn is_own(state: &ApiState, node: &Node) -> bool {
+pub(crate) fn is_own(state: &ApiState, node: &Node) -> bool {
     state.member.node().as_ref() == Some(&node.id)
 }
 

@@ -11,8 +11,8 @@ use hoist_proto::spec::{ActiveTask, PathState};
 use hoist_toolbox::blocking;
 
 use crate::{
-    ApiState, body::JsonBody, docker::volumes, dto::volume::VolumeList, error::ApiError, params::QueryParams,
-    proxy::fetch,
+    ApiState, access::Confined, body::JsonBody, docker::volumes, dto::volume::VolumeList, error::ApiError,
+    params::QueryParams, proxy::fetch,
 };
 
 /// `GET /hoist/v1/volumes`: the volumes of all nodes, with the filters of `GET /volumes`.
@@ -56,6 +56,25 @@ pub async fn active_tasks(
 }
 
 /// `POST /hoist/v1/paths`: whether this machine has the paths that a client wants to mount.
-pub async fn paths(JsonBody(paths): JsonBody<Vec<String>>) -> Json<BTreeMap<String, PathState>> {
-    Json(blocking(move || paths.into_iter().map(|path| (path.clone(), PathState::of(&path))).collect()).await)
+pub async fn paths(
+    Confined(confinement): Confined,
+    JsonBody(paths): JsonBody<Vec<String>>,
+) -> Json<BTreeMap<String, PathState>> {
+    let examine = move |path: String| match &confinement {
+        Some(confinement) if !confinement.limits.allows_mount(&path, false) => (path, PathState::Forbidden),
+        _ => (path.clone(), PathState::of(&path)),
+    };
+    Json(blocking(move || paths.into_iter().map(examine).collect()).await)
+}
+
+/// Returns the labels of a volume on another node, unless that lacks it or does not answer.
+#[hoist_toolbox::boxed]
+pub async fn volume_labels_on(
+    state: &ApiState,
+    node: &hoist_proto::spec::Node,
+    name: &str,
+) -> Option<BTreeMap<String, String>> {
+    let path = format!("/volumes/{}", hoist_toolbox::percent_encode(name, hoist_toolbox::URL_UNRESERVED));
+    let volume: crate::dto::volume::Volume = fetch::json(state, node, &path).await.ok()?;
+    Some(volume.labels.unwrap_or_default())
 }

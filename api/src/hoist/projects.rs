@@ -30,6 +30,7 @@ use super::{
 };
 use crate::{
     ApiState,
+    access::Confined,
     body::{JsonBody, NullPreservingBody, OptionalBody},
     error::ApiError,
     log_history,
@@ -250,12 +251,17 @@ pub async fn rollback(
 
 /// `POST /hoist/v1/files`: returns which of these images with files of projects this node lacks. The others are kept for
 /// longer.
-pub async fn missing_files(With(state): With<ApiState>, JsonBody(names): JsonBody<Vec<String>>) -> Json<Vec<String>> {
+pub async fn missing_files(
+    With(state): With<ApiState>,
+    Confined(confinement): Confined,
+    JsonBody(names): JsonBody<Vec<String>>,
+) -> Json<Vec<String>> {
     let mut missing = Vec::new();
     for name in names {
-        let reference = Reference::parse(&name).ok().filter(|reference| reference.name() == SentFiles::REPOSITORY);
+        let stored = confinement.as_ref().map_or_else(|| name.clone(), |confinement| confinement.own_image(&name));
+        let reference = Reference::parse(&stored).ok().filter(|reference| reference.name() == SentFiles::REPOSITORY);
         let Some(reference) = reference else { continue };
-        if state.engine.images().tag(&name, &reference).await.is_err() {
+        if state.engine.images().tag(&stored, &reference).await.is_err() {
             missing.push(name);
         }
     }

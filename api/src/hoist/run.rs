@@ -18,7 +18,9 @@ use hyper::upgrade::OnUpgrade;
 use super::input_meter::InputMeter;
 use super::session::{self, ClientDisconnected, ProcessSession};
 use crate::{
-    ApiState, body,
+    ApiState,
+    access::Confined,
+    body,
     client_identity::ClientIdentity,
     docker::{auth, exec::console_size, images::pull},
     dto::session::{ProcessSessionCommand, ProcessSessionEvent, RunAttachStreams, RunRequest},
@@ -44,7 +46,11 @@ struct RunOperation {
     console_size: Option<(u16, u16)>,
 }
 
-pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
+pub async fn run(
+    With(state): With<ApiState>,
+    Confined(confinement): Confined,
+    request: Request,
+) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
     let hijack = HijackRequest::from_parts(parts.extensions.remove::<OnUpgrade>(), &parts.headers);
     if !hijack.is_upgrade() {
@@ -58,10 +64,14 @@ pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Respon
         name: Some(run.name.as_str()).filter(|name| !name.is_empty()),
         platform: run.platform.as_deref(),
     };
-    let TranslatedContainer { spec, warnings } = match run.spec {
+    let TranslatedContainer { mut spec, warnings } = match run.spec {
         Some(spec) => TranslatedContainer { spec, warnings: Vec::new() },
         None => create::container_verbatim(query, run.create, ApiVersion::NEWEST)?,
     };
+    if let Some(confinement) = &confinement {
+        state.control()?.confine_one_off(confinement, &mut spec).await?;
+    }
+
     let job = RunOperation {
         auth: run.auth.as_deref().map(auth::decode).transpose()?.flatten(),
         pull: run.pull,

@@ -14,7 +14,7 @@ use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::to_node;
+use super::ask_node;
 use crate::ApiState;
 use crate::error::ApiError;
 
@@ -88,11 +88,12 @@ pub async fn exchange(state: &ApiState, node: &Node, request: Request) -> Result
     Err(json::from_slice(&body).map_or(NodeRequestError::Status(head.status), NodeRequestError::Refused))
 }
 
-async fn send(state: &ApiState, node: &Node, request: Request) -> Result<Response, NodeRequestError> {
+/// Sends any request to a node, and returns its response whatever the status.
+pub async fn send(state: &ApiState, node: &Node, request: Request) -> Result<Response, NodeRequestError> {
     if node.status.state != NodeState::Ready {
         return Err(NodeRequestError::NotReady);
     }
-    Ok(to_node(state, &node.id, request).await?)
+    Ok(ask_node(state, &node.id, request).await?)
 }
 
 /// The body of an error response.

@@ -47,6 +47,15 @@ pub async fn to_node(state: &ApiState, node: &NodeId, mut request: Request) -> R
     forward_over(state, stream, request).await
 }
 
+/// Like [`to_node`], for a request that this node makes itself.
+///
+/// # Errors
+/// Fails if the node cannot be reached.
+pub async fn ask_node(state: &ApiState, node: &NodeId, mut request: Request) -> Result<Response, ApiError> {
+    request.extensions_mut().insert(ClientIdentity::of_node());
+    to_node(state, node, request).await
+}
+
 /// Forwards a request over a connection to another node, and returns its response.
 ///
 /// # Errors

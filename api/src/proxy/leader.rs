@@ -9,7 +9,7 @@ use axum::{
 };
 
 use super::{gaps, to_node, was_forwarded, workers};
-use crate::{ApiState, error::ApiError, problems::Contact};
+use crate::{ApiState, access, error::ApiError, problems::Contact};
 
 /// The header with the log's index at the time of the leader's answer.
 const RAFT_INDEX_HEADER: &str = "hoist-index";
@@ -65,8 +65,8 @@ pub async fn read(state: &ApiState, mut request: Request, next: Next) -> Respons
         return response;
     }
 
-    // Users of the queue may know the nodes, but not what others run there.
-    let is_privileged = workers::route(&request).is_some_and(|route| !route.for_workers);
+    // Users who are no admins may know the nodes, but not what others run there.
+    let is_privileged = workers::route(&request).is_some_and(|route| !route.for_workers) && access::rights().is_none();
     let mut response = next.run(request).await;
     control.store().view(|tables| {
         gaps::name_lost_nodes(response.headers_mut(), tables);

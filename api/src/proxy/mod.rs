@@ -17,8 +17,9 @@ pub mod workers;
 
 use axum::{Router, middleware::from_fn_with_state};
 
-pub use forwarding::{origin_node, to_node, was_forwarded};
+pub use forwarding::{ask_node, origin_node, to_node, was_forwarded};
 pub use node::RemoteExecs;
+pub(crate) use node::remote_task;
 
 use crate::{ApiState, docker::networks};
 

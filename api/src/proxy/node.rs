@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use axum::{
@@ -137,9 +137,15 @@ async fn ask(state: &ApiState, node: &NodeId, mut request: Request, path: &str) 
     to_node(state, node, request).await
 }
 
-/// Returns the node and the container's id for a task on another node. `name` is the container's name, or the id of the
-/// task or the container, which may be abbreviated.
+/// Returns the node and the container's id for a task on another node.
 async fn find(state: &ApiState, name: &str) -> Option<(NodeId, String)> {
+    let task = remote_task(state, name).await?;
+    task.node.clone().zip(task.status.container_id.clone())
+}
+
+/// Returns a task that has a container on another node. `name` is the container's name, or the id of the task or the
+/// container, which may be abbreviated.
+pub(crate) async fn remote_task(state: &ApiState, name: &str) -> Option<Arc<Task>> {
     if name.is_empty() || state.engine.inspect(name).await.is_ok() {
         return None;
     }
@@ -152,15 +158,14 @@ async fn find(state: &ApiState, name: &str) -> Option<(NodeId, String)> {
         if own.as_ref() == Some(node) || !is_named(&task, container, name) {
             continue;
         }
-        let here = (node.clone(), container.clone());
         if task.id.as_str() == name || container == name {
-            return Some(here);
+            return Some(task);
         }
         if found.is_some() {
             // Several ids share this prefix, or an old task has the same name: only a complete id is unique.
             return None;
         }
-        found = Some(here);
+        found = Some(task);
     }
     found
 }

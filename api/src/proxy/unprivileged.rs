@@ -18,9 +18,6 @@ use crate::{
     error::ApiError,
 };
 
-/// Allowed requests other than those about jobs: clients send them first.
-const HANDSHAKE_PATHS: [&str; 2] = ["/_ping", "/version"];
-
 const SIGNAL_PATH: &str = "/hoist/v1/containers/{id}/signal";
 
 const RESULTS_PATH: &str = "/hoist/v1/containers/{id}/results";
@@ -46,7 +43,7 @@ pub async fn admit(With(state): With<ApiState>, mut request: Request, next: Next
 
 async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) -> Result<Request, ApiError> {
     let refuse = |why: &str| Err(ApiError::new(StatusCode::FORBIDDEN, why));
-    if HANDSHAKE_PATHS.contains(&request.uri().path()) {
+    if workers::route(&request).is_some_and(|route| route.is_handshake()) {
         return Ok(request);
     }
     let Some(route) = workers::route(&request).filter(|route| route.for_workers) else {

@@ -12,11 +12,7 @@ use hoist_manager::control::ControlApi;
 use hoist_toolbox::json;
 
 use super::{ContainerLocator, RouteTarget, forwarding, node::read, was_forwarded};
-use crate::{
-    ApiState,
-    error::ApiError,
-    routes::{self, ApiRoute},
-};
+use crate::{ApiState, error::ApiError, route::ApiRoute, routes};
 
 /// On a worker, forwards requests about jobs to a manager; handles all others here.
 pub async fn to_manager(With(state): With<ApiState>, request: Request, next: Next) -> Response {
@@ -95,6 +91,6 @@ pub(super) async fn container(
 }
 
 /// Returns the route of a request; `None` if there is none for its path.
-pub(super) fn route(request: &Request) -> Option<&'static ApiRoute> {
+pub(crate) fn route(request: &Request) -> Option<&'static ApiRoute> {
     routes::find(request.extensions().get::<MatchedPath>()?.as_str())
 }

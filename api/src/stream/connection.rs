@@ -8,7 +8,9 @@
 
 use std::{
     io,
+    os::fd::AsFd,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -19,6 +21,8 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, ReadBuf},
     net::{TcpStream, UnixStream},
 };
+
+use super::handle::{AttachedSocket, ConnectionHandle};
 
 /// The maximum size of a request's headers.
 const MAX_REQUEST_HEAD_BYTES: usize = 64 << 10;
@@ -79,6 +83,8 @@ pub struct ClientConnection {
     /// Bytes that were read but not returned yet.
     ahead: BytesMut,
     answer: ResponseRewrite,
+    /// Lasts as long as the connection, also after an upgrade.
+    attached: Option<Arc<AttachedSocket>>,
 }
 
 /// How to handle the response's headers.
@@ -119,7 +125,16 @@ impl ClientConnection {
                 break ResponseRewrite::AsIs;
             }
         };
-        Ok(Self { stream, ahead, answer })
+        Ok(Self { stream, ahead, answer, attached: None })
+    }
+
+    /// Lets a handle close this connection.
+    pub fn attach(&mut self, handle: &ConnectionHandle) {
+        self.attached = match &self.stream {
+            ClientSocket::Unix(stream) => handle.attach(stream.as_fd()),
+            ClientSocket::Tls(stream) => handle.attach(stream.get_ref().0.as_fd()),
+            ClientSocket::Tunnel(_) => None,
+        };
     }
 
     /// Waits briefly for the client to read what was written. Clients in some languages read the response's headers

@@ -11,6 +11,7 @@ pub mod alive;
 pub mod connection;
 pub mod detach;
 pub mod disconnect;
+pub mod handle;
 pub mod hijack;
 pub mod progress;
 pub mod pump;

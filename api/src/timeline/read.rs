@@ -4,14 +4,17 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State as With};
 use futures_util::future::join_all;
-use hoist_journal::{FoldedEntry, Selection};
-use hoist_proto::{clock::Timestamp, spec::Node};
+use hoist_journal::{FoldedEntry, Page, Selection};
+use hoist_proto::{
+    clock::Timestamp,
+    spec::{Node, ProjectRole, UserRights},
+};
 use hoist_timeline::{EntryKind, Severity};
 use hoist_toolbox::chain;
 
 use super::copy::{CopyError, Progress, copy_next, has_journal};
 use crate::{
-    ApiState,
+    ApiState, access,
     dto::timeline::{TimelineResponse, TimelineRow},
     error::ApiError,
     params::QueryParams,
@@ -19,6 +22,8 @@ use crate::{
 
 const DEFAULT_LIMIT: usize = 200;
 const MAX_LIMIT: usize = 5000;
+/// How far one request looks for a member's entries among those of others.
+const MAX_SEARCHED_PAGES: usize = 20;
 /// How long a query waits for other nodes' newest entries.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(800);
 /// In a larger cluster, a query relies on the copying in the background.
@@ -36,6 +41,9 @@ pub struct TimelineQuery {
     pub node: Option<String>,
     /// Empty for all.
     pub kinds: Vec<EntryKind>,
+    pub user: Option<String>,
+    /// Only refusals, and what some user has asked for.
+    pub audit: bool,
     /// The lowest severity.
     pub severity: Option<Severity>,
     /// The number of rows.
@@ -53,8 +61,19 @@ struct Gap {
 
 /// `GET /hoist/v1/timeline`
 pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<TimelineResponse>, ApiError> {
+    Ok(Json(query(&state, parse(&state, &params)?).await?))
+}
+
+/// `GET /hoist/v1/audit`: the same entries, one for each request.
+pub async fn audit(With(state): With<ApiState>, params: QueryParams) -> Result<Json<TimelineResponse>, ApiError> {
+    Ok(Json(query(&state, TimelineQuery { audit: true, unfolded: true, ..parse(&state, &params)? }).await?))
+}
+
+fn parse(state: &ApiState, params: &QueryParams) -> Result<TimelineQuery, ApiError> {
     let kinds = params.all("kind").flat_map(|list| list.split(',')).filter(|name| !name.is_empty());
-    let asked = TimelineQuery {
+    Ok(TimelineQuery {
+        user: params.text("user").map(str::to_owned),
+        audit: false,
         since: params.timestamp("since", state.now())?,
         until: params.timestamp("until", state.now())?,
         project: params.text("project").map(str::to_owned),
@@ -64,9 +83,7 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
         limit: params.number("limit")?,
         before: params.text("before").map(str::to_owned),
         unfolded: !params.flag_or("fold", true),
-    };
-
-    Ok(Json(query(&state, asked).await?))
+    })
 }
 
 fn parse_kind(name: &str) -> Result<EntryKind, ApiError> {
@@ -135,7 +152,7 @@ async fn catch_up(state: &ApiState, node: &Node) -> Option<Gap> {
 }
 
 fn selection(state: &ApiState, asked: TimelineQuery) -> Result<Selection, ApiError> {
-    let TimelineQuery { since, until, project, node, kinds, severity, limit, before, unfolded } = asked;
+    let TimelineQuery { since, until, project, node, kinds, user, audit, severity, limit, before, unfolded } = asked;
 
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
     if !(1..=MAX_LIMIT).contains(&limit) {
@@ -150,7 +167,7 @@ fn selection(state: &ApiState, asked: TimelineQuery) -> Result<Selection, ApiErr
     let before = before.map(parse_position).transpose()?;
     let nodes = node.map(|node| names_of_node(state, node)).unwrap_or_default();
 
-    Ok(Selection { since, until, project, nodes, kinds, severity, limit, before, unfolded })
+    Ok(Selection { since, until, project, nodes, kinds, user, audit, severity, limit, before, unfolded })
 }
 
 /// Returns all names that entries may have for a node: a worker only knows its machine's.
@@ -162,7 +179,10 @@ fn names_of_node(state: &ApiState, name: String) -> Vec<String> {
 }
 
 async fn answer(state: &ApiState, selection: Selection, gaps: Vec<Gap>) -> Result<TimelineResponse, ApiError> {
-    let page = state.timeline.journal.page(selection).await?;
+    let page = match access::rights() {
+        Some(rights) => page_for_member(state, selection, &rights).await?,
+        None => state.timeline.journal.page(selection).await?,
+    };
 
     let mut warnings: Vec<String> = membership_warning(state).into_iter().map(str::to_owned).collect();
     warnings.extend(gap_warnings(&gaps));
@@ -179,6 +199,31 @@ async fn answer(state: &ApiState, selection: Selection, gaps: Vec<Gap>) -> Resul
         missing_nodes,
         warnings,
     })
+}
+
+/// Returns a page with only the projects that a user may view, and without what is for the audit.
+async fn page_for_member(state: &ApiState, mut selection: Selection, rights: &UserRights) -> Result<Page, ApiError> {
+    let is_shown = |row: &FoldedEntry| {
+        row.entry.kind != EntryKind::Refusal && rights.may_in(ProjectRole::View, row.entry.project.as_deref())
+    };
+    let limit = selection.limit;
+    let mut shown = Page { entries: Vec::new(), next: None, thinned: BTreeMap::new() };
+
+    for _ in 0..MAX_SEARCHED_PAGES {
+        // The index cannot match patterns. Reading no more than is missing leaves the position right for the next page.
+        selection.limit = limit - shown.entries.len();
+        let page = state.timeline.journal.page(selection.clone()).await?;
+        shown.entries.extend(page.entries.into_iter().filter(is_shown));
+        (shown.next, selection.before) = (page.next, page.next);
+        if page.next.is_none() || shown.entries.len() == limit {
+            break;
+        }
+    }
+
+    for row in &mut shown.entries {
+        (row.entry.token, row.entry.address) = (None, None);
+    }
+    Ok(shown)
 }
 
 fn membership_warning(state: &ApiState) -> Option<&'static str> {

@@ -41,3 +41,6 @@ pub const JOB_TOKEN_HEADER: &str = "hoist-job-token";
 
 /// Marks a response with a container's log whose oldest lines were deleted by rotation.
 pub const LOG_TRUNCATED_HEADER: &str = "hoist-log-cut";
+
+/// Names the project for which a request is made, where its path does not. Only users who are no admins need it.
+pub const PROJECT_HEADER: &str = "hoist-project";

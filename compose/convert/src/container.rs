@@ -15,6 +15,7 @@ pub(super) fn container(
     let namespaces = security::namespaces(project, service, problems);
     ContainerSpec {
         run_as: None,
+        fence: None,
         isolation: None,
         noted: None,
         // The orchestrator names the container after its slot.

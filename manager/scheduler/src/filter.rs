@@ -3,6 +3,7 @@
 use std::fmt;
 
 use hoist_proto::{
+    protocol::Protocol,
     spec::{Availability, Node, NodeState as State},
     unit,
 };
@@ -50,6 +51,11 @@ pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
     NodeFilter {
         suits: |_, state, _| state.node.spec.availability != Availability::Drain,
         explain: |n, _| format!("{n} {} drained", is_or_are(n)),
+        kind: NodeFilterKind::Fitness,
+    },
+    NodeFilter {
+        suits: |needs, state, _| !needs.is_fenced || state.node.description.protocol >= Protocol::ACCESS,
+        explain: |n, _| format!("{n} {} a Hoist that is too old for access rules", has_or_have(n)),
         kind: NodeFilterKind::Fitness,
     },
     NodeFilter {

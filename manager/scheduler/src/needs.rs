@@ -16,6 +16,8 @@ pub struct TaskRequirements {
     pub(crate) devices: Vec<DeviceRequest>,
     /// Whether the task belongs to a job. Jobs share devices only on request.
     pub(crate) of_job: bool,
+    /// Whether its node has to check what the access rules allow.
+    pub(crate) is_fenced: bool,
     pub(crate) ports: Vec<(Protocol, u16)>,
     /// 0 means no limit.
     pub(crate) most_per_node: u32,
@@ -39,6 +41,7 @@ impl TaskRequirements {
             memory: container.resources.reserved_memory.unwrap_or(0),
             devices: container.resources.all_requests(),
             of_job: container.labels.contains_key(JOB_ID_LABEL),
+            is_fenced: container.fence.is_some(),
             ports: host_ports(task).collect(),
             most_per_node: placement.max_replicas_per_node.unwrap_or(0),
             spread: placement.spread.clone(),
@@ -52,6 +55,7 @@ impl TaskRequirements {
     pub(crate) fn same_node_requirements(&self, other: &Self) -> bool {
         self.constraints == other.constraints
             && self.platforms == other.platforms
+            && self.is_fenced == other.is_fenced
             && (&self.devices, self.of_job) == (&other.devices, other.of_job)
     }
 

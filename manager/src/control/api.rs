@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hoist_proto::{id::NodeId, spec::ProjectEvent};
+use hoist_proto::{
+    id::NodeId,
+    spec::{ProjectEvent, UserRights},
+};
 use hoist_store::Store;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -22,6 +25,8 @@ pub struct ControlApi {
     pub(crate) inner: Arc<ControlApiInner>,
     pub(super) is_interruptible: bool,
     pub(super) author: Option<Arc<str>>,
+    /// `None` for admins, and for the daemon itself.
+    pub(super) rights: Option<Arc<UserRights>>,
 }
 
 pub(crate) struct ControlApiInner {
@@ -74,7 +79,7 @@ impl ControlApi {
             requests: TaskTracker::new(),
             cancel,
         };
-        Self { inner: Arc::new(inner), is_interruptible: false, author: None }
+        Self { inner: Arc::new(inner), is_interruptible: false, author: None, rights: None }
     }
 
     /// Chooses whether a change to a project on one machine ends when its events are dropped.

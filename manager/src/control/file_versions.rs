@@ -63,7 +63,7 @@ impl<'a, T: StoredFile> CurrentVersions<'a, T> {
 }
 
 /// Returns the name that a project's file gives to this record.
-fn declared_name<T: StoredFile>(file: &T) -> Option<&str> {
+pub(super) fn declared_name<T: StoredFile>(file: &T) -> Option<&str> {
     let (name, digest) = file.name().rsplit_once('.').filter(|_| file.labels().contains_key(PROJECT))?;
     (digest.len() == DIGEST_LEN && digest.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(name)
 }

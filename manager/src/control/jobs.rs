@@ -24,6 +24,7 @@ use hoist_store::{Tables, Tx, WatchWakeup};
 
 pub use callers::CallerRecording;
 pub use code::SendAllowance;
+pub(super) use confine::{ALLOWED_ULIMITS, DEFAULT_CPU_SHARES, LOCAL_LOG_DRIVERS};
 pub(super) use rights::restrict;
 
 use super::{ControlApi, ControlError, query};

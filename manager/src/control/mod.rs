@@ -4,12 +4,14 @@
 //! difference from the current state is planned by a pure function, whose result can be printed; it is written in one
 //! transaction, and watched until it has succeeded or failed.
 
+mod access;
 mod adoption;
 mod api;
 mod automatic;
 mod backups;
 mod checkpoints;
 mod cluster;
+mod confine;
 mod counts;
 mod crons;
 mod current_tasks;
@@ -34,6 +36,7 @@ mod notifications;
 mod operations;
 pub(crate) mod plan;
 mod query;
+mod registry;
 mod replaced_copies;
 mod replacement_check;
 mod routes;
@@ -43,6 +46,7 @@ mod standalone;
 mod volumes;
 mod watch;
 
+pub use access::TokenRefusal;
 pub use api::{ControlApi, EventStream};
 pub(crate) use cluster::begin_generation;
 pub use cluster::{ClusterJoinTokens, OpenedCluster};
@@ -54,6 +58,7 @@ pub use image_queries::ImageInUse;
 pub use jobs::{CallerRecording, SendAllowance};
 pub use node_health::NodeHealthRules;
 pub use notifications::test_message::ChannelTest;
+pub use registry::PushedRemoval;
 pub use sessions::{SessionStep, StartingSession};
 
 pub use limits::MAX_CLUSTER_TASKS;

@@ -18,13 +18,17 @@ use hoist_convert::{DesiredProject, pre_start};
 use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId, VolumeId},
     spec::{
-        ClusterNetwork, ClusterVolume, Config, Plan, PlanAction, PlanStep, ProjectInputs, ResourceKind, Secret,
-        SentFiles, Service, ServiceSpec, Task, TaskImage, TaskState, UpOptions, VolumeSpec,
+        ClusterNetwork, ClusterVolume, Config, Confinement, Plan, PlanAction, PlanStep, ProjectInputs, ResourceKind,
+        Secret, SentFiles, Service, ServiceSpec, Task, TaskImage, TaskState, UpOptions, VolumeSpec,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
-use super::{ControlError, FoundContainer, data_notices};
+use super::{
+    ControlError, FoundContainer,
+    confine::{FoundObjects, Review},
+    data_notices,
+};
 use crate::{marks::OUTDATED_SPEC_HASH, placement, routes, tasks};
 
 pub(crate) use revision::plan as plan_rollback;
@@ -99,6 +103,10 @@ pub(crate) struct PlanningFacts {
     pub(crate) active: BTreeSet<String>,
     /// The settings of the file that have no effect here.
     pub(crate) ignored: Vec<String>,
+    /// The limits of the user who makes the request.
+    pub(crate) confinement: Option<Confinement>,
+    /// What the nodes have of the project's volumes and networks; only looked up for a confined user.
+    pub(crate) found: FoundObjects,
 }
 
 impl PlanningFacts {
@@ -149,6 +157,34 @@ impl ProjectPlanner<'_> {
     fn warn(&mut self, warning: String) {
         self.planned.plan.warnings.push(warning);
     }
+
+    /// Checks something against the limits of a confined user, with the services that are planned so far.
+    fn review(&self, check: impl FnOnce(&mut Review<'_>)) -> Result<(), ControlError> {
+        let Some(confinement) = &self.known.confinement else { return Ok(()) };
+        let writes = &self.planned.writes;
+
+        let written = writes.services.iter().map(|service| &service.spec);
+        let is_unwritten = |name: &&String| writes.services.iter().all(|service| service.spec.name != **name);
+        let unwritten = self.desired.services.iter().map(|wanted| &wanted.spec.name).filter(is_unwritten);
+        let specs: Vec<_> =
+            written.chain(unwritten.filter_map(|name| Some(&self.tables.services().named(name)?.spec))).collect();
+
+        let mut review = Review::new(self.tables, confinement, &self.known.found).with_plan(
+            &specs,
+            &writes.secrets,
+            &writes.configs,
+        );
+        check(&mut review);
+        review.finish()
+    }
+
+    /// Returns the plan, unless it must be refused. Every plan ends here.
+    fn finish(mut self) -> Result<PreparedPlan, ControlError> {
+        self.review(|review| review.planned_services())?;
+        self.review(|review| review.declared_objects(self.desired))?;
+        self.planned.check(self.tables)?;
+        Ok(self.planned)
+    }
 }
 
 /// Plans `up`.
@@ -161,6 +197,8 @@ pub(crate) fn plan(
     let mut planner = ProjectPlanner { tables, desired, options, known, planned: PreparedPlan::default() };
     planner.planned.plan.project.clone_from(&desired.project);
     planner.planned.plan.warnings.extend(known.ignored.iter().cloned());
+    // Later steps would tell what others have.
+    planner.review(|review| review.declared_names(desired))?;
     conflicts::check(&planner)?;
     let networks = networks::plan(&mut planner)?;
     let volumes = volumes::plan(&mut planner)?;
@@ -170,8 +208,7 @@ pub(crate) fn plan(
     orphans(&mut planner);
     held_routes(&mut planner);
     files::unused(&mut planner);
-    planner.planned.check(tables)?;
-    Ok(planner.planned)
+    planner.finish()
 }
 
 /// On one machine, makes the restart of dependents that were not selected a part of the command. Orphans, inactive

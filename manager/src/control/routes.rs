@@ -99,9 +99,10 @@ impl ControlApi {
     pub fn certificate_needs(&self) -> CertificateNeeds {
         let containers = routed_containers(&self.proxy_reports().borrow());
         let now = self.inner.store.clock().now();
-        self.inner
-            .store
-            .view(|tables| HostCertificates::new(tables, &routes::tls_sources(tables, &containers)).needs(now))
+        self.inner.store.view(|tables| {
+            HostCertificates::new(tables, &routes::with_endpoint(tables, routes::tls_sources(tables, &containers)))
+                .needs(now)
+        })
     }
 
     /// Turns the ordering of certificates on or off. Certificates that exist stay.

@@ -225,6 +225,9 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
         | AnyRecord::Claim(_)
         | AnyRecord::BackupJob(_)
         | AnyRecord::BackupReport(_)
+        | AnyRecord::Access(_)
+        | AnyRecord::Token(_)
+        | AnyRecord::Manifest(_)
         | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::NodeId,
-    spec::{Mount, RelayError, RelayImage, ResourcesInUse, Task},
+    spec::{AccessRules, Mount, RelayError, RelayImage, ResourcesInUse, Task},
     wire::{FindImageRequest, FindImageResponse, ManagerAddress, PulledImage, RelayImageRequest, RelayImageResponse},
 };
 use hoist_store::Tables;
@@ -70,6 +70,8 @@ impl Dispatcher {
         };
 
         let mut found = FindImageResponse { nodes: likely, ..FindImageResponse::default() };
+        let own_registry = tables.access_rules().and_then(AccessRules::registry_domain);
+        found.is_pushed = own_registry.is_some_and(|domain| name.split('/').next() == Some(domain));
         let id = match request.mounted.is_empty() {
             true => release_id(tables, &catalog, task),
             false => needs::mounted_id(tables, &catalog, &task.spec, name),

@@ -10,7 +10,8 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     protocol::Protocol,
     spec::{
-        Automation, Certificate, Config, Node, NodeState, ProxyReport, RouteTable, RoutedService, Secret, Service, Task,
+        Access, Automation, Certificate, Config, Node, NodeState, ProxyReport, RouteTable, RoutedService, Secret,
+        Service, Task,
     },
 };
 use hoist_store::{RecordEvent, Store, WatchWakeup};
@@ -99,7 +100,7 @@ impl RouteHub {
         let (mut now, index) = store.view_at(|tables, index| (table::snapshot(tables, &containers), index));
         now.table.awaited = self.awaited_services(&now);
 
-        let has_routes = !now.hosts.is_empty();
+        let has_routes = !now.hosts.is_empty() || now.registry_host.is_some();
         self.0.snapshot.send_if_modified(|before| {
             now.table.version = before.as_ref().map_or(0, |before| before.table.version);
             if before.as_deref() == Some(&now) {
@@ -168,6 +169,8 @@ fn affects_routes(event: &RecordEvent, has_routes: bool) -> bool {
         let [before, after] =
             [before, after].map(|record| record.map(|record| (&record.maintenance, &record.held_routes, &record.acme)));
         before != after
+    } else if event.of::<Access>().is_some() {
+        true
     } else {
         has_routes
             && (event.of::<Node>().is_some()

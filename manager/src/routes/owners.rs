@@ -43,6 +43,14 @@ pub(super) fn with_changes<'a>(tables: &'a Tables, changed: &[&'a ServiceSpec]) 
     owners
 }
 
+/// Returns the projects that serve or redirect a host, or else this wildcard of it.
+pub(crate) fn projects_of_host(tables: &Tables, host: &String, wildcard: Option<&String>) -> Vec<String> {
+    let has_host = |owner: &RouteOwner<'_>| {
+        owner.routes.iter().flat_map(Route::hosts).any(|(routed, _)| routed == host || Some(routed) == wildcard)
+    };
+    served(tables).into_iter().filter(has_host).map(|owner| owner.project.to_owned()).collect()
+}
+
 /// Returns all whose routes are served, the oldest first. A removed service keeps the addresses that no other has taken.
 pub(super) fn served(tables: &Tables) -> Vec<RouteOwner<'_>> {
     let specs = tables.services().iter().map(|service| &service.spec);

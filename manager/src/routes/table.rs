@@ -9,7 +9,7 @@ use hoist_proto::spec::{
 use hoist_store::Tables;
 
 use super::{
-    certificates, conflicts,
+    certificates, conflicts, endpoint,
     files::RouteFiles,
     owners::{self, RouteOwner},
     tls::tls_sources,
@@ -22,6 +22,8 @@ pub struct RouteSnapshot {
     pub table: RouteTable,
     /// All routed hosts, with the source of each one's certificate.
     pub hosts: BTreeMap<String, RouteTls>,
+    /// It needs a certificate too, although no proxy serves it.
+    pub registry_host: Option<String>,
     /// The services with a paused task.
     pub(super) paused: BTreeSet<String>,
 }
@@ -89,6 +91,8 @@ pub(super) fn snapshot(tables: &Tables, containers: &[RoutedService]) -> RouteSn
 
     let hosts = tls_sources(tables, containers);
     certificates::fill(tables, &hosts, &mut table);
+    let of_endpoint = endpoint::registry_host(tables).and_then(|host| tables.certificates().named(host));
+    table.challenges.extend(of_endpoint.and_then(|record| record.challenge.clone()));
     fill_files(RouteFiles::stored(tables), &mut table);
 
     let lost = tables.nodes().iter().filter(|node| node.status.state == NodeState::Down);
@@ -98,7 +102,8 @@ pub(super) fn snapshot(tables: &Tables, containers: &[RoutedService]) -> RouteSn
     let services = table.services.iter().filter_map(|routed| tables.services().named(&routed.name));
     let tasks = services.flat_map(|service| tables.tasks_of(&service.id));
     let paused = tasks.filter(|task| task.desired == TaskState::Running && task.status.is_paused());
-    RouteSnapshot { paused: paused.map(|task| task.service_name.to_string()).collect(), table, hosts }
+    let registry_host = endpoint::registry_host(tables).map(str::to_owned);
+    RouteSnapshot { registry_host, paused: paused.map(|task| task.service_name.to_string()).collect(), table, hosts }
 }
 
 fn fill_files(files: RouteFiles<'_>, table: &mut RouteTable) {

@@ -61,6 +61,9 @@ impl RecordChange {
         match self {
             Self::Put { object: AnyRecord::Cluster(cluster) } => cluster.protocol,
             Self::Put { object: AnyRecord::Claim(_) } => Protocol::CLAIMS,
+            Self::Put { object: AnyRecord::Access(_) | AnyRecord::Token(_) | AnyRecord::Manifest(_) } => {
+                Protocol::ACCESS
+            }
             Self::Status { .. } => Protocol::STATUS_ONLY_UPDATES,
             Self::Job { .. } => Protocol::QUEUE_SIZE_LIMITS,
             Self::Put { .. } | Self::Move { .. } | Self::Remove { .. } => Protocol::FIRST,

@@ -27,6 +27,9 @@ fn frozen_records_of_every_kind_open_whole() {
             RecordKind::Claim => check::<spec::ClusterClaim>,
             RecordKind::BackupJob => check::<spec::BackupJob>,
             RecordKind::BackupReport => check::<spec::BackupReport>,
+            RecordKind::Access => check::<spec::Access>,
+            RecordKind::Token => check::<spec::Token>,
+            RecordKind::Manifest => check::<spec::PushedManifest>,
         };
         check_kind(&format!("cluster-{kind}"));
     }

@@ -4,12 +4,13 @@ use std::{fmt, hash::Hash, sync::Arc};
 
 use hoist_proto::{
     id::{
-        AttachmentId, BackupJobId, BackupReportId, CertificateId, ClaimId, ClusterId, ConfigId, JobId, NetworkId,
-        NodeId, RevisionId, SecretId, ServiceId, TaskId, VolumeId,
+        AttachmentId, BackupJobId, BackupReportId, CertificateId, ClaimId, ClusterId, ConfigId, JobId, ManifestId,
+        NetworkId, NodeId, RevisionId, SecretId, ServiceId, TaskId, TokenId, VolumeId,
     },
     spec::{
-        Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim, ClusterNetwork,
-        ClusterVolume, Config, Job, Node, Queue, RecordMeta, Revision, Secret, Service, ServiceLifecycle, Task,
+        Access, Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim, ClusterNetwork,
+        ClusterVolume, Config, Job, Node, PushedManifest, Queue, RecordMeta, Revision, Secret, Service,
+        ServiceLifecycle, Task, Token,
     },
 };
 use serde::{
@@ -40,6 +41,9 @@ pub enum RecordKind {
     Claim,
     BackupJob,
     BackupReport,
+    Access,
+    Token,
+    Manifest,
 }
 
 impl fmt::Display for RecordKind {
@@ -62,6 +66,9 @@ impl fmt::Display for RecordKind {
             Self::Claim => "claim",
             Self::BackupJob => "backup-job",
             Self::BackupReport => "backup-report",
+            Self::Access => "access",
+            Self::Token => "token",
+            Self::Manifest => "manifest",
         })
     }
 }
@@ -79,7 +86,7 @@ pub enum RecordIndex {
     ActiveOn,
     /// The name of a service that a service depends on.
     Dependency,
-    /// A volume or a path of the host that is claimed.
+    /// A volume or a path of the host that is claimed, or a blob of a manifest.
     Source,
     /// One of the [`subset`]s of a table.
     Subset,
@@ -245,6 +252,13 @@ records! {
     BackupJob(BackupJob, BackupJobId, backup_jobs, unique: false,
         |this| (!this.phase.is_final()).then_some((RecordIndex::Subset, subset::OPEN_JOBS)).into_iter().collect()),
     BackupReport(BackupReport, BackupReportId, backup_reports, unique: true, |this| named(&this.name, None)),
+    Access(Access, ClusterId, accesses, unique: false, |_this| Vec::new()),
+    Token(Token, TokenId, tokens, unique: false, |this| named(&this.user, None)),
+    Manifest(PushedManifest, ManifestId, manifests, unique: false, |this| {
+        let mut keys = named(&this.repository, None);
+        keys.extend(this.blobs.keys().map(|digest| (RecordIndex::Source, digest.as_str())));
+        keys
+    }),
     Claim(ClusterClaim, ClaimId, claims, unique: false, |this| {
         let mut keys = named(&this.name, this.claim.project.as_deref());
         keys.push((RecordIndex::Service, this.claim.owner.service_name.as_str()));

@@ -9,8 +9,9 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     protocol::Protocol,
     spec::{
-        Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim, ClusterNetwork,
-        ClusterVolume, Config, Job, JobSpec, Node, Queue, Revision, Secret, Service, Task, TaskSpec,
+        Access, AccessRules, Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim,
+        ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, PushedManifest, Queue, Revision, Secret, Service,
+        Task, TaskSpec, Token,
     },
 };
 
@@ -114,6 +115,9 @@ pub struct Tables {
     pub(crate) claims: Table<ClusterClaim>,
     pub(crate) backup_jobs: Table<BackupJob>,
     pub(crate) backup_reports: Table<BackupReport>,
+    pub(crate) accesses: Table<Access>,
+    pub(crate) tokens: Table<Token>,
+    pub(crate) manifests: Table<PushedManifest>,
     /// The definition of each service's newest task: the next task most likely has the same one.
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
@@ -187,6 +191,18 @@ macro_rules! with_kind {
             }
             $crate::RecordKind::BackupReport => {
                 type $type = hoist_proto::spec::BackupReport;
+                $body
+            }
+            $crate::RecordKind::Access => {
+                type $type = hoist_proto::spec::Access;
+                $body
+            }
+            $crate::RecordKind::Token => {
+                type $type = hoist_proto::spec::Token;
+                $body
+            }
+            $crate::RecordKind::Manifest => {
+                type $type = hoist_proto::spec::PushedManifest;
                 $body
             }
             $crate::RecordKind::Claim => {
@@ -276,6 +292,23 @@ impl Tables {
         &self.backup_reports
     }
 
+    pub fn access(&self) -> Option<&Arc<Access>> {
+        self.accesses.iter().next()
+    }
+
+    /// Returns the access rules, unless there are none or they are empty.
+    pub fn access_rules(&self) -> Option<&AccessRules> {
+        self.access().map(|access| &access.rules).filter(|rules| **rules != AccessRules::default())
+    }
+
+    pub fn tokens(&self) -> &Table<Token> {
+        &self.tokens
+    }
+
+    pub fn manifests(&self) -> &Table<PushedManifest> {
+        &self.manifests
+    }
+
     /// Returns the record of notifications and followed images, which exists once one of them was used.
     pub fn automation(&self) -> Option<&Arc<Automation>> {
         self.automations.iter().next()
@@ -361,6 +394,9 @@ impl Tables {
             .chain(claims)
             .chain(self.backup_jobs.iter().cloned().map(AnyRecord::BackupJob))
             .chain(self.backup_reports.iter().cloned().map(AnyRecord::BackupReport))
+            .chain(self.accesses.iter().cloned().map(AnyRecord::Access))
+            .chain(self.tokens.iter().cloned().map(AnyRecord::Token))
+            .chain(self.manifests.iter().cloned().map(AnyRecord::Manifest))
     }
 
     /// Makes a record that comes from the log or a snapshot share memory with others: tasks of one definition share it,

@@ -43,6 +43,7 @@ pub struct Slot {
     pub cluster: u64,
     pub project: u64,
     pub node: u64,
+    pub user: u64,
     /// Equal for entries that repeat each other.
     pub content: u64,
     /// Equal for names that differ only in numbers or ids, such as `ci-17` and `ci-3fa9`.
@@ -67,6 +68,7 @@ impl Slot {
             cluster: name_key(record.cluster.as_deref()),
             project,
             node,
+            user: name_key(entry.user.as_deref()),
             content: hash((entry.kind, entry.severity, sentence, project, node, log)),
             project_family: family(entry.project.as_deref().unwrap_or_default()),
             subject_family: family(&entry.subject),

@@ -18,6 +18,9 @@ pub struct Selection {
     pub project: Option<String>,
     pub nodes: Vec<String>,
     pub kinds: Vec<EntryKind>,
+    pub user: Option<String>,
+    /// Only refusals, and what some user has asked for.
+    pub audit: bool,
     /// The lowest severity.
     pub severity: Option<Severity>,
     /// The number of rows.
@@ -71,12 +74,15 @@ impl Selection {
     fn matcher(&self) -> impl Fn(&&Slot) -> bool {
         let period = self.since.map_or(i64::MIN, nanos)..=self.until.map_or(i64::MAX, nanos);
         let project = name_key(self.project.as_deref());
+        let user = name_key(self.user.as_deref());
         let nodes: Vec<u64> = self.nodes.iter().map(|node| name_key(Some(node))).collect();
 
         move |slot| {
             period.contains(&slot.position.time)
                 && (self.project.is_none() || slot.project == project)
                 && (nodes.is_empty() || nodes.contains(&slot.node))
+                && (self.user.is_none() || slot.user == user)
+                && (!self.audit || slot.user != name_key(None) || slot.kind == EntryKind::Refusal)
                 && self.has_kind(slot.kind)
                 && self.severity.is_none_or(|lowest| slot.severity >= lowest)
         }

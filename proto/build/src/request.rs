@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use hoist_oci::LayerCompressionOptions;
-use hoist_proto::spec::{Resources, Ulimit};
+use hoist_proto::spec::{Confinement, Resources, Ulimit};
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::NetworkMode;
@@ -73,6 +74,8 @@ pub struct BuildRequest {
     pub cache_from: Vec<CacheLocation>,
     /// Caches to write, as in `--cache-to`.
     pub cache_to: Vec<CacheLocation>,
+    /// Set if the access rules confine the user. The build then shares neither names nor caches with other projects.
+    pub confinement: Option<Arc<Confinement>>,
 }
 
 impl BuildRequest {

@@ -25,6 +25,8 @@ pub struct RegistryPool {
     options: RwLock<Arc<RegistryOptions>>,
     endpoints: Mutex<HashMap<String, Arc<RegistryEndpoint>>>,
     pub exchange: Arc<BlobExchange>,
+    /// The socket of the cluster's own registry, under its domain. It needs neither a name server nor a login.
+    own: RwLock<Option<ImagePeer>>,
 }
 
 impl RegistryPool {
@@ -33,7 +35,16 @@ impl RegistryPool {
             options: RwLock::new(Arc::new(options)),
             endpoints: Mutex::new(HashMap::new()),
             exchange: Arc::default(),
+            own: RwLock::default(),
         }
+    }
+
+    pub fn own_registry(&self) -> Option<ImagePeer> {
+        self.own.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn set_own_registry(&self, registry: Option<ImagePeer>) {
+        *self.own.write().unwrap_or_else(PoisonError::into_inner) = registry;
     }
 
     /// Returns an endpoint for a host that is not a registry, with the settings for registries.
@@ -56,6 +67,13 @@ impl RegistryPool {
     ) -> Result<Repository, Error> {
         let options = self.options();
         let domain = reference.domain();
+        if let Some(own) = self.own_registry().filter(|own| own.name == domain) {
+            let mut endpoint = RegistryEndpoint::for_peer(&own, &options)?;
+            endpoint.name = own.name;
+            let site = RegistrySession::new(Arc::new(endpoint), Authenticator::new(None, Vec::new()), false);
+            return Ok(Repository::new(reference, vec![site], options, self.exchange.clone()));
+        }
+
         let auth = match (auth, &options.auth_file) {
             (Some(auth), _) => Some(auth),
             (None, Some(file)) => stored_credentials(file, domain).await?,

@@ -92,6 +92,9 @@ pub struct ContainerSpec {
     pub run_as: Option<RunAs>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Box<super::JobIsolation>>,
+    /// Set if the access rules confine the user who has asked for the container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<Box<super::Fence>>,
     /// Settings that are stored only so that clients can read them again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub noted: Option<StoredClientSettings>,

@@ -124,6 +124,8 @@ pub struct DeletedVolume {
     /// The service to which an anonymous volume returns.
     #[serde(default)]
     pub service: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Only set in a manager's list.
     #[serde(default)]
     pub node_name: String,

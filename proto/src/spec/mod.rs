@@ -3,6 +3,8 @@
 //! [`ContainerSpec`] is used everywhere: the REST API converts Docker's JSON to it, the control plane converts a
 //! compose service to it, and an agent passes it to the engine unchanged.
 
+mod access;
+mod access_rules;
 mod access_stream;
 mod backup;
 mod backup_job;
@@ -13,6 +15,7 @@ mod batch;
 mod certificate;
 mod claim;
 mod cluster;
+mod confinement;
 mod constraint;
 mod container;
 mod data_summary;
@@ -33,6 +36,7 @@ mod private_image;
 mod probe;
 mod project;
 mod project_files;
+mod pushed_image;
 mod queue_rules;
 mod queued_service;
 mod quota;
@@ -57,6 +61,8 @@ mod volume;
 mod volume_move;
 mod volume_step;
 
+pub use access::*;
+pub use access_rules::*;
 pub use access_stream::*;
 pub use backup::*;
 pub use backup_job::*;
@@ -66,6 +72,7 @@ pub use batch::*;
 pub use certificate::*;
 pub use claim::*;
 pub use cluster::*;
+pub use confinement::*;
 pub use constraint::{Constraint, InvalidConstraint, NodeAttribute};
 pub use container::*;
 pub use data_summary::*;
@@ -86,6 +93,7 @@ pub use private_image::{private_image_name, private_image_owner};
 pub use probe::*;
 pub use project::*;
 pub use project_files::*;
+pub use pushed_image::*;
 pub use queue_rules::*;
 pub use queued_service::*;
 pub use quota::*;

@@ -46,6 +46,13 @@ pub struct RouteTable {
     pub lost_nodes: BTreeSet<NodeId>,
 }
 
+impl RouteTable {
+    /// Without routes, a proxy only runs to answer the challenge for the registry's certificate.
+    pub fn needs_proxy(&self) -> bool {
+        !self.services.is_empty() || !self.challenges.is_empty()
+    }
+}
+
 /// A service, or a container that has the label of a route.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -36,6 +36,8 @@ pub enum PathState {
     /// A directory without entries.
     Empty,
     Present,
+    /// The access rules do not let the caller mount it, or know whether it exists.
+    Forbidden,
 }
 
 impl PathState {

@@ -19,6 +19,12 @@ pub struct Entry {
     /// Who has asked for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The id of the token that has proved the user's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// Where a request over the network has come from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
     /// The name of the node that it is about.
@@ -80,6 +86,8 @@ pub enum EntryKind {
     Change,
     /// Any other problem has begun or ended.
     Problem,
+    /// A request that the access rules do not allow, or whose token is not valid.
+    Refusal,
     /// A kind of a later version.
     #[serde(other)]
     Other,
@@ -87,7 +95,7 @@ pub enum EntryKind {
 
 impl EntryKind {
     /// The kinds that this version records.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Release,
         Self::Rollback,
         Self::Crash,
@@ -102,6 +110,7 @@ impl EntryKind {
         Self::Deletion,
         Self::Change,
         Self::Problem,
+        Self::Refusal,
     ];
 
     /// Returns the name that users see and type.
@@ -121,6 +130,7 @@ impl EntryKind {
             Self::Deletion => "deletion",
             Self::Change => "change",
             Self::Problem => "problem",
+            Self::Refusal => "refusal",
             Self::Other => "other",
         }
     }
@@ -133,6 +143,9 @@ impl Entry {
     pub const BEGAN: &str = "began";
     /// The same for a revision that was rolled back automatically. That rollback has no revision of its own.
     pub const ROLLED_BACK: &str = "rolled back";
+    /// The causes of a request whose result is not known.
+    pub const DETACHED: &str = "the client did not wait for the result";
+    pub const DISCONNECTED: &str = "the connection ended before the result was known";
 
     /// Returns whether other containers begin to run here, which charts mark.
     pub fn changes_release(&self) -> bool {
@@ -151,6 +164,8 @@ impl Entry {
             what: what.into(),
             cause: None,
             user: None,
+            token: None,
+            address: None,
             project: None,
             node: None,
             log: None,

@@ -25,6 +25,8 @@ impl Entry {
             kind = self.kind.name(),
             cause = self.cause,
             user = self.user,
+            token = self.token,
+            address = self.address,
             project = self.project,
             node = self.node,
             container = self.log.as_ref().and_then(|log| log.container.as_deref()),

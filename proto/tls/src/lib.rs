@@ -6,12 +6,14 @@
 //! - [`NodeCredentials`] are a node's own key and certificate on disk; [`NodeLink`] makes connections with them, and accepts
 //!   new ones while it runs.
 //! - [`NodeListener`] is a node's only port: it identifies the caller before it reads any request.
+//! - [`access`] has the tokens of users.
 //! - [`site`] has the certificates of routed hosts, which have nothing to do with those of the nodes.
 //! - [`grpc`] starts servers and channels on a [`PeerConnection`]; [`pipe`] connects the two within one process.
 //!
 //! This crate does not decide who may join or what a role may do: the manager does.
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod authority;
 mod base36;
 mod connection;

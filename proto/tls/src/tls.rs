@@ -129,13 +129,17 @@ pub(crate) fn client(
 /// # Errors
 /// Fails if the provider does not support TLS 1.3, which this one does.
 pub fn join_client_config(fingerprint: &str) -> Result<Arc<ClientConfig>, LinkError> {
+    pinned_client_config(fingerprint, b"h2")
+}
+
+pub(crate) fn pinned_client_config(fingerprint: &str, protocol: &[u8]) -> Result<Arc<ClientConfig>, LinkError> {
     let verifier = FingerprintVerifier { fingerprint: fingerprint.to_owned(), provider: provider() };
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = vec![protocol.to_vec()];
     Ok(Arc::new(config))
 }
 

@@ -7,8 +7,8 @@ use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use crate::{LinkError, base36};
 
 const JOIN_TOKEN_PREFIX: &str = "SWMTKN-1";
-const FINGERPRINT_LEN: usize = 50;
-const SECRET_LEN: usize = 25;
+pub(crate) const FINGERPRINT_LEN: usize = 50;
+pub(crate) const SECRET_LEN: usize = 25;
 
 /// Lets a node join: the fingerprint of the cluster's root, and a secret that determines the role.
 #[derive(Clone, PartialEq, Eq)]

@@ -196,6 +196,10 @@ impl StageLowering {
                     Some(space) => format!("{space}/{id}"),
                     None => id,
                 };
+                let id = match &lower.request.confinement {
+                    Some(confinement) => format!("project:{}:{id}", confinement.project),
+                    None => id,
+                };
                 let (mode, uid, gid) = (octal(mode, 0o755)?, number(uid, 0)?, number(gid, 0)?);
                 let sharing = match text(sharing)? {
                     Some(name) => dockerfile::CacheSharing::named(&name)

@@ -322,6 +322,11 @@ impl StageLowering {
                     let wrong = |error: BuildError| lower.instruction_error(instruction, error.message());
                     let git = add && GitSource::parse(&path).map_err(wrong)?.is_some();
                     if git || (add && (path.starts_with("http://") || path.starts_with("https://"))) {
+                        // The daemon would fetch it, on the node's network and with root's keys.
+                        if let Some(confinement) = &lower.request.confinement {
+                            let refusal = confinement.needs_trust("ADD from an address (download it in a RUN step)");
+                            return Err(lower.instruction_error(instruction, refusal.0));
+                        }
                         remote.push(RemoteSource {
                             url: path,
                             git,

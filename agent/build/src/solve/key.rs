@@ -54,7 +54,12 @@ impl<W: BuildBackend> GraphSolver<W> {
 
     async fn find_key(self: &Arc<Self>, id: NodeId, make: bool) -> Result<Option<String>, BuildError> {
         let node = self.node(id);
-        let Some(parent) = self.tree_key(node.parent) else { return Ok(None) };
+        let Some(mut parent) = self.tree_key(node.parent) else { return Ok(None) };
+        // A step's result also depends on secrets and cache mounts, so no other project may get or choose it.
+        if let Some(confinement) = &self.request.confinement {
+            parent = format!("{parent} of project {}", confinement.project);
+        }
+
         match &node.op {
             StepOp::Image(_) => Ok(self.tree_key(Some(id))),
             StepOp::Workdir(dir) => {

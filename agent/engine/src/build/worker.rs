@@ -66,6 +66,30 @@ impl BuildWorker {
         &self.engine.options.images
     }
 
+    /// Like [`Self::find`], but a confined project gets its own image of that name first, and none of another project.
+    async fn find_allowed(
+        &self,
+        request: &ImageRequest,
+        report: ProgressCallback,
+    ) -> Result<hoist_image::Image, EngineError> {
+        let Some(confinement) = &request.confinement else { return self.find(request, report).await };
+        let refused = |refusal: hoist_proto::spec::NotAllowed| EngineError::InvalidParameter(refusal.0);
+
+        let platform = request.platform.as_deref().and_then(|platform| platform.parse::<Platform>().ok());
+        if !request.pull
+            && let Ok(own) = self.images().get_for(&confinement.own_image(&request.reference), platform.as_ref()).await
+        {
+            return Ok(own);
+        }
+
+        let reference = confinement.check_image_name(&request.reference).map_err(refused)?;
+        let image = self.find(&ImageRequest { reference, ..request.clone() }, report).await?;
+        confinement
+            .check_image(&request.reference, &image.config.config.labels, !image.repo_digests.is_empty())
+            .map_err(refused)?;
+        Ok(image)
+    }
+
     async fn find(&self, request: &ImageRequest, report: ProgressCallback) -> Result<hoist_image::Image, EngineError> {
         let platform = request.platform.as_deref().map(str::parse::<Platform>).transpose();
         let platform = platform.map_err(|error| EngineError::InvalidParameter(error.to_string()))?;
@@ -131,7 +155,7 @@ impl BuildBackend for BuildWorker {
     type Draft = EngineDraftLayer;
 
     async fn image(&self, request: ImageRequest, report: ProgressCallback) -> Result<BaseImage, BuildError> {
-        let image = self.find(&request, report).await.map_err(engine_error)?;
+        let image = self.find_allowed(&request, report).await.map_err(engine_error)?;
         let hold = self.images().hold(&image.id).await.map_err(engine_error)?;
         let pinned = image.repo_digests.first().and_then(|name| name.split_once('@')).map(|(_, digest)| digest);
         let name = Reference::parse(&request.reference)

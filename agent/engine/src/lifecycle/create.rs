@@ -97,7 +97,8 @@ impl EngineInner {
         if wanted.is_none() {
             warnings.extend(hoist_image::Platform::host().warning(&image.config.platform()));
         }
-        self.check_others(&spec)?;
+        let others = self.check_others(&spec)?;
+        self.check_fence(&spec, &others, &image).await?;
         let shared_name = match &spec.network_mode {
             // The other container's `/etc/hosts` is used, which resolves only that name.
             NetworkMode::Container(other) if spec.namespaces.uts != NamespaceMode::Host => {
@@ -217,7 +218,7 @@ impl EngineInner {
     }
 
     /// Checks that the containers that this one refers to exist.
-    fn check_others(&self, spec: &ContainerSpec) -> Result<()> {
+    fn check_others<'a>(&self, spec: &'a ContainerSpec) -> Result<Vec<&'a str>> {
         let namespaces = &spec.namespaces;
         let modes = [&namespaces.pid, &namespaces.ipc, &namespaces.uts];
         let mut others: Vec<&str> = modes
@@ -240,7 +241,10 @@ impl EngineInner {
             EngineError::NoSuchContainer(_) => EngineError::InvalidParameter(error.to_string()),
             error => error,
         };
-        others.iter().try_for_each(|name| self.registry.find(name).map(drop).map_err(missing))
+        others.iter().try_for_each(|name| self.registry.find(name).map(drop).map_err(missing))?;
+
+        others.extend(spec.links.iter().map(|link| link.split(':').next().unwrap_or(link)));
+        Ok(others)
     }
 
     /// Stores the contents of files: secrets in memory only, configs beside the record. The saved spec has no contents.

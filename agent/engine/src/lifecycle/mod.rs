@@ -7,6 +7,7 @@ mod data;
 mod devices;
 mod durability;
 mod end;
+mod fence;
 mod files;
 mod first_contents;
 mod isolation;

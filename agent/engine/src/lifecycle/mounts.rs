@@ -13,6 +13,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ClaimHolders, ContainerSpec, DeletionCause, Mount, MountKind, VolumeSpec};
 use hoist_toolbox::blocking;
 
+use super::fence;
 use super::isolation::NodeTmp;
 use super::run_as::{self, OpenedMountSource};
 use crate::events::{EventActor, PendingEvent};
@@ -263,7 +264,17 @@ impl SourceContext<'_> {
                     super::first_contents::populate(engine, record, mount, first).await?;
                 }
                 if let Some(sub) = mount.subpath.as_deref().filter(|sub| !sub.is_empty()) {
-                    path = hoist_volume::subpath(&path, sub)?;
+                    let resolved = hoist_volume::subpath(&path, sub)?;
+                    path = match &record.spec.fence {
+                        None => resolved,
+                        // Another container could put a link there before it is mounted.
+                        Some(_) => {
+                            let root = fs_err::canonicalize(&path)?;
+                            let file =
+                                fence::open_below(&root, resolved.strip_prefix(&root).unwrap_or(&resolved), false)?;
+                            keep_open(OpenedMountSource::of_file(file, &source, &target), opened)
+                        }
+                    };
                 }
                 ReadyMount::Bind { source: path, target, options: bind_options(mount) }
             }
@@ -278,7 +289,14 @@ impl SourceContext<'_> {
                     let source = api_socket::source(engine.options.api_socket.as_deref())?;
                     ReadyMount::Bind { source, target, options: bind_options(mount) }
                 }
-                None => from_host(mount, source, target, root)?,
+                None => match &record.spec.fence {
+                    None => from_host(mount, source, target, root)?,
+                    Some(fence) => {
+                        let file = fence::open_listed(fence, &source, mount.create_host_path)?;
+                        let source = keep_open(OpenedMountSource::of_file(file, &source, &target), opened);
+                        ReadyMount::Bind { source, target, options: bind_options(mount) }
+                    }
+                },
             },
             MountKind::Tmpfs => {
                 let mut options = tmpfs_options(mount);
@@ -293,6 +311,13 @@ impl SourceContext<'_> {
             MountKind::Npipe | MountKind::Cluster => return Ok(None),
         }))
     }
+}
+
+/// Returns the path under which an opened source can be mounted, as long as `opened` lasts.
+fn keep_open(source: OpenedMountSource, opened: &mut Vec<OpenedMountSource>) -> PathBuf {
+    let path = source.path();
+    opened.push(source);
+    path
 }
 
 /// Returns the mount of a file or directory of the host, which is created if it is missing and the mount allows it.

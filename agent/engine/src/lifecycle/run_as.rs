@@ -50,13 +50,22 @@ impl OpenedMountSource {
             let why = format!("user {} cannot mount {source}: {error}", run_as.uid);
             EngineError::InvalidParameter(why)
         })?;
-        Ok(Self { file, source: source.to_owned(), target: crate::spec::clean(target), is_in_scratch: false })
+        Ok(Self::of_file(file, source, target))
+    }
+
+    /// Takes a source that was opened with other checks.
+    pub(super) fn of_file(file: OwnedFd, source: &str, target: &str) -> Self {
+        Self { file, source: source.to_owned(), target: crate::spec::clean(target), is_in_scratch: false }
+    }
+
+    /// Returns a path that leads to the opened file. It has the pid, because a different process does the mounting.
+    pub(super) fn path(&self) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()))
     }
 
     /// Returns the mount of the opened file.
     pub(super) fn mount(&self, mut options: BindOptions) -> Result<ReadyMount> {
-        // Use the pid, because a different process does the mounting.
-        let source = PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()));
+        let source = self.path();
         if is_systems(&fs_err::read_link(&source)?) {
             options.read_only = true;
             options.read_only_recursive = options.recursive;

@@ -187,6 +187,15 @@ impl ImageStore {
         self.inner.registries.check(domain, auth).await
     }
 
+    /// Sets the socket through which this node reaches the cluster's own registry, with that registry's domain as its name.
+    pub fn set_own_registry(&self, registry: Option<hoist_registry::ImagePeer>) {
+        self.inner.registries.set_own_registry(registry);
+    }
+
+    pub fn reads_own_registry(&self) -> bool {
+        self.inner.registries.own_registry().is_some()
+    }
+
     /// Replaces the mirrors of Docker Hub, those of any registry, and the list of insecure registries.
     #[hoist_toolbox::boxed]
     pub async fn set_registries(

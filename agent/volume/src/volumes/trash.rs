@@ -153,6 +153,9 @@ impl VolumeStore {
             bytes: self.size_in_trash(&entry),
             is_anonymous: read_record(&entry.dir).is_some_and(|volume| volume.anonymous),
             service: entry.note.claims.first().map(|claim| claim.owner.service_name.clone()),
+            project: read_record(&entry.dir)
+                .and_then(|volume| volume.labels.get(hoist_proto::label::PROJECT).cloned())
+                .or_else(|| entry.note.claims.first()?.project.clone()),
             id: entry.id,
             name: entry.note.name,
             cause: entry.note.cause,

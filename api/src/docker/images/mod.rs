@@ -17,14 +17,20 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{ApiState, error::ApiError, params::QueryParams, version::ApiVersion};
+use crate::{
+    ApiState,
+    access::{self, Confined},
+    error::ApiError,
+    params::QueryParams,
+    version::ApiVersion,
+};
 
 /// `/images/{name}` and `/images/{name}/{verb}`.
 pub async fn named(
     With(state): With<ApiState>,
+    Confined(confinement): Confined,
     Path(path): Path<String>,
-    method: Method,
-    version: ApiVersion,
+    (method, version): (Method, ApiVersion),
     headers: HeaderMap,
     params: QueryParams,
     body: Body,
@@ -34,6 +40,22 @@ pub async fn named(
         return remove::remove(state, &path, params).await.map(IntoResponse::into_response);
     }
     let (name, verb) = path.rsplit_once('/').ok_or_else(page_not_found)?;
+    if verb != "json" && access::rights().is_some() {
+        return Err(ApiError::new(
+            axum::http::StatusCode::FORBIDDEN,
+            "this needs an admin: images are shared by all projects",
+        ));
+    }
+
+    // Compose then builds an image of its own, if the name is that of another project's.
+    let own = match &confinement {
+        Some(confinement) => {
+            let found = state.control()?.image_for(confinement, name).await;
+            Some(found.map_err(|_| ApiError::not_found(format!("No such image: {name}")))?)
+        }
+        None => None,
+    };
+    let name = own.as_deref().unwrap_or(name);
     match (method.as_str(), verb) {
         ("GET" | "HEAD", "json") => {
             inspect::inspect(state, name, inspect::effective_api_version(version, &headers), &headers, params)

@@ -5,9 +5,13 @@ use std::sync::Arc;
 use axum::{body::Body, extract::State as With, http::HeaderMap, response::Response};
 use hoist_image::{Image, ImportOptions, Platform, PullOptions, PullPolicy, Reference, RegistryCredentials};
 
+use axum::http::StatusCode;
+use hoist_proto::spec::{Confinement, NotAllowed, SentFiles};
+
 use super::{inspect::platform, publish_with, reader};
 use crate::{
     ApiState,
+    access::Confined,
     docker::auth,
     dto::image::ProgressMessage,
     error::ApiError,
@@ -17,10 +21,16 @@ use crate::{
 
 pub async fn create(
     With(state): With<ApiState>,
+    Confined(confinement): Confined,
     headers: HeaderMap,
     params: QueryParams,
     body: Body,
 ) -> Result<Response, ApiError> {
+    if let Some(confinement) = confinement {
+        return create_confined(state, &confinement, &headers, &params, body).await;
+    }
+
+    let imported_name = || params.text("repo").map(|repo| reference(repo, params.text("tag"))).transpose();
     match (params.text("fromImage"), params.text("fromSrc")) {
         (Some(name), _) => {
             let options = PullOptions {
@@ -37,10 +47,47 @@ pub async fn create(
             let tag = params.text("tag").filter(|_| parsed.digest().is_none());
             pull(state, reference(name, tag)?, options).await
         }
-        (None, Some("-")) => import(state, &params, ImportSource::Body(body)).await,
-        (None, Some(source)) => import(state, &params, ImportSource::Address(address(source)?)).await,
+        (None, Some("-")) => import(state, &params, imported_name()?, ImportSource::Body(body)).await,
+        (None, Some(source)) => import(state, &params, imported_name()?, ImportSource::Address(address(source)?)).await,
         (None, None) => Err(ApiError::bad_request("missing parameter: fromImage or fromSrc")),
     }
+}
+
+/// Pulls one image that the project may use, or takes the files that it sends.
+async fn create_confined(
+    state: ApiState,
+    confinement: &Confinement,
+    headers: &HeaderMap,
+    params: &QueryParams,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let refused = |refusal: NotAllowed| ApiError::new(StatusCode::FORBIDDEN, refusal.0);
+
+    if let Some(name) = params.text("fromImage") {
+        let wanted = reference(name, params.text("tag").filter(|_| !name.contains('@')))?;
+        confinement.check_image_name(&wanted.familiar()).map_err(refused)?;
+
+        // Others rely on what an admin has built or loaded under that name.
+        let local = state.engine.images().get(&wanted.to_string()).await;
+        let policy = if local.is_ok_and(|image| image.repo_digests.is_empty()) {
+            PullPolicy::Missing
+        } else {
+            PullPolicy::Always
+        };
+        let options = PullOptions {
+            platform: platform(params)?,
+            auth: auth::from_headers_lenient(headers),
+            policy,
+            ..PullOptions::default()
+        };
+        return pull(state, wanted, options).await;
+    }
+
+    let files = params
+        .text("repo")
+        .filter(|name| name.starts_with(SentFiles::REPOSITORY) && params.text("fromSrc") == Some("-"));
+    let files = files.ok_or_else(|| refused(confinement.needs_trust("importing an image")))?;
+    import(state, params, Some(reference(&confinement.own_image(files), None)?), ImportSource::Body(body)).await
 }
 
 /// Returns a reference to `name` with `tag`, which may be a digest; uses `latest` without either.
@@ -153,8 +200,12 @@ fn address(source: &str) -> Result<String, ApiError> {
     }
 }
 
-async fn import(state: ApiState, params: &QueryParams, source: ImportSource) -> Result<Response, ApiError> {
-    let name = params.text("repo").map(|repo| reference(repo, params.text("tag"))).transpose()?;
+async fn import(
+    state: ApiState,
+    params: &QueryParams,
+    name: Option<Reference>,
+    source: ImportSource,
+) -> Result<Response, ApiError> {
     let options = ImportOptions {
         reference: name.clone(),
         changes: params.all("changes").filter(|line| !line.is_empty()).map(str::to_owned).collect(),

@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream::BoxStream};
 use hoist_engine::{LogEntry, LogOptions, StreamKind};
 use hoist_proto::{clock::Timestamp, id::NodeId};
 
-use crate::{ApiState, error::ApiError, proxy::to_node, stream::frames};
+use crate::{ApiState, error::ApiError, proxy::ask_node, stream::frames};
 
 /// Returns a container's log lines from its own node, oldest first.
 ///
@@ -27,7 +27,7 @@ pub async fn lines(
     let uri = path(container, options).parse::<Uri>().map_err(|error| ApiError::bad_request(error.to_string()))?;
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = uri;
-    let response = to_node(state, node, request).await?;
+    let response = ask_node(state, node, request).await?;
     match response.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => return Err(ApiError::not_found(format!("container {container} no longer exists"))),

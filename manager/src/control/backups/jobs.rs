@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use hoist_proto::spec::ProjectRole;
 use hoist_proto::{
     id::BackupJobId,
     spec::{BackupJob, BackupJobSummary, BackupPhase, BackupWork, CoveredPart, RecordMeta, VolumeProgress},
@@ -15,6 +16,7 @@ use jiff::SignedDuration;
 use tokio::time::Instant;
 
 use super::subject::list;
+use crate::control::confine::FoundObjects;
 use crate::control::{ControlApi, ControlError};
 
 const KEPT_FINISHED_JOBS: usize = 100;
@@ -182,8 +184,18 @@ impl ControlApi {
         &self,
         plan: impl FnOnce(&Tables) -> Result<Vec<BackupJob>, ControlError> + Send,
     ) -> Result<RequestedJobs, ControlError> {
+        self.request_jobs_for(&FoundObjects::new(), plan).await
+    }
+
+    /// Like [`Self::request_jobs`], with what the nodes have of the volumes that the jobs write.
+    pub(super) async fn request_jobs_for(
+        &self,
+        found: &FoundObjects,
+        plan: impl FnOnce(&Tables) -> Result<Vec<BackupJob>, ControlError> + Send,
+    ) -> Result<RequestedJobs, ControlError> {
         let update = self.inner.store.update(|tx| {
-            let jobs = plan(tx)?;
+            let mut jobs = plan(tx)?;
+            jobs.iter_mut().try_for_each(|job| self.confine_job(tx, found, job))?;
             let requested =
                 RequestedJobs { control: self.clone(), ids: jobs.iter().map(|job| job.id.clone()).collect() };
             self.inner.backups.state().awaited.extend(requested.ids.iter().cloned());
@@ -206,8 +218,10 @@ impl ControlApi {
             message: job.message.clone(),
         };
 
-        let mut all: Vec<_> =
-            self.inner.store.view(|tables| tables.backup_jobs().iter().map(|job| summary(job)).collect());
+        let mut all: Vec<_> = self.inner.store.view(|tables| {
+            let shown = tables.backup_jobs().iter().filter(|job| self.may_have_job(tables, ProjectRole::View, job));
+            shown.map(|job| summary(job)).collect()
+        });
         all.sort_by_key(|job| job.created);
         all
     }
@@ -216,12 +230,14 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn cancel_backup_jobs(&self, name: &str) -> Result<(), ControlError> {
         let update = self.inner.store.update(|tx| {
-            if tx.open_backup_jobs().any(|job| job.phase == BackupPhase::Installing && is_named(job, name)) {
+            let named = tx.open_backup_jobs().filter(|job| is_named(job, name) && self.may_have_job(tx, ProjectRole::Deploy, job));
+            let named: Vec<_> = named.cloned().collect();
+            if named.iter().any(|job| job.phase == BackupPhase::Installing) {
                 return Err(ControlError::Conflict(format!(
                     "cannot cancel {name}: the restore has begun to replace files, and ends once its nodes answer or are removed"
                 )));
             }
-            Ok(cancel_all(tx, "it was cancelled", |job| is_named(job, name))?)
+            Ok(cancel_all(tx, "it was cancelled", |job| named.iter().any(|other| other.id == job.id))?)
         });
 
         let ids = update.await?;

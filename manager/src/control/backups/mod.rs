@@ -16,6 +16,7 @@ mod relevance;
 mod requests;
 mod restore;
 mod retention;
+mod rights;
 mod runner;
 mod schedule;
 mod search;

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hoist_proto::{
-    id::NodeId,
-    spec::{BackupJob, BackupPolicy, BackupWork, CoveredPart, DrillPolicy, RestoreOptions},
-};
+use hoist_proto::spec::{BackupJob, BackupPolicy, BackupWork, CoveredPart, DrillPolicy, RestoreOptions};
+use hoist_proto::spec::{ProjectRole, ResourceKind};
 use hoist_store::Tables;
 
 use super::{
@@ -38,15 +36,19 @@ pub struct BackupOptions {
 fn groups_named(
     tables: &Tables,
     name: &str,
-    own_node: &NodeId,
+    control: &ControlApi,
     local_labels: Option<Labels>,
 ) -> Result<Vec<Vec<CoveredPart>>, ControlError> {
     let mut parts = coverage::all_parts(tables);
     // A standalone machine has no records of plain volumes.
     if let Some(labels) = local_labels.filter(|_| !parts.iter().any(|covered| covered.part.source == name)) {
         let policy = coverage::policy_of_volume(tables, name).or_else(|| BackupPolicy::of_labels(&labels).ok());
-        parts.push(CoveredPart { policy: policy.unwrap_or_default(), ..coverage::volume_part(tables, name, own_node) });
+        parts.push(CoveredPart {
+            policy: policy.unwrap_or_default(),
+            ..coverage::volume_part(tables, name, &control.inner.node)
+        });
     }
+    parts.retain(|covered| control.may_have_part(ProjectRole::View, &covered.part));
 
     let Some(subject) = Subject::find(name, &parts.iter().map(|covered| &covered.part).collect::<Vec<_>>())? else {
         return Err(ControlError::Refused(format!(
@@ -150,7 +152,7 @@ impl ControlApi {
         options: BackupOptions,
     ) -> Result<RequestedJobs, ControlError> {
         self.request_jobs(|tables| {
-            let groups = groups_named(tables, name, &self.inner.node, local_labels)?;
+            let groups = groups_named(tables, name, self, local_labels)?;
             groups.into_iter().map(|parts| backup_job(tables, parts, &options)).collect()
         })
         .await
@@ -173,7 +175,11 @@ impl ControlApi {
         let wanted = options.node.as_deref().map(|node| self.node(node)).transpose()?.map(|node| node.id);
         let search = self.search(nodes, Some(name), options.from.as_deref()).await?;
 
-        self.request_jobs(|tables| {
+        let sources = search.catalog.entries.iter().map(|entry| entry.part().source.as_str());
+        let volumes = sources.chain(options.name.as_deref()).filter(|_| self.rights.is_some());
+        let found = self.find_objects(volumes.map(|name| (ResourceKind::Volume, name)).collect()).await;
+
+        self.request_jobs_for(&found, |tables| {
             let mut choice = choose(tables, search, name, &options)?;
             let trusted = choice.entries.iter().filter(|entry| entry.is_own && entry.is_good());
             let doubts = trusted.filter_map(|entry| backup_reports::why_none_counts(tables, entry.part()));
@@ -199,7 +205,8 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn request_drill(&self, name: &str, settings: DrillPolicy) -> Result<RequestedJobs, ControlError> {
         self.request_jobs(|tables| {
-            let parts = coverage::all_parts(tables);
+            let mut parts = coverage::all_parts(tables);
+            parts.retain(|covered| self.may_have_part(ProjectRole::View, &covered.part));
             let drill_of = |service: String| {
                 let own = status::drill_policy(tables, &service, parts.iter());
                 let drill = DrillPolicy {

@@ -8,6 +8,7 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_proto::{
     id::BackupJobId,
+    spec::ProjectRole,
     spec::{BackupList, BackupState, BackupSummary, BackupTarget, CoveredPart, TargetContent},
 };
 use hoist_toolbox::chain;
@@ -108,6 +109,8 @@ impl ControlApi {
             silent.remove(&name);
             match content {
                 Ok(mut content) => {
+                    // Before older snapshots get owners by their names, which anyone can give to a volume.
+                    content.data.retain(|snapshot| self.may_have_part(ProjectRole::View, &snapshot.note.part));
                     add_owners(&mut content, &parts);
                     search.catalog.add(&name, content.data, &lineage, self.inner.store.clock().now());
                 }

@@ -12,11 +12,12 @@ use hoist_proto::spec::{
 use crate::control::ControlError;
 
 /// The ulimits that a user can set. Others would give a process priority over those of other users.
-const ALLOWED_ULIMITS: [&str; 9] = ["core", "cpu", "data", "fsize", "locks", "memlock", "nofile", "nproc", "stack"];
+pub(in crate::control) const ALLOWED_ULIMITS: [&str; 9] =
+    ["core", "cpu", "data", "fsize", "locks", "memlock", "nofile", "nproc", "stack"];
 /// The default weight of a container among those that compete for a CPU.
-const DEFAULT_CPU_SHARES: u64 = 1024;
+pub(in crate::control) const DEFAULT_CPU_SHARES: u64 = 1024;
 /// Log drivers that write to the node's own disk.
-const LOCAL_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
+pub(in crate::control) const LOCAL_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 
 /// Makes a job run as the user who submits it, without any privilege.
 ///

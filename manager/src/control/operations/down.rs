@@ -108,8 +108,11 @@ impl ControlApi {
             going.unfinished.extend(kept);
         }
 
+        // A confined user only removes the project's own images.
+        let confinement = self.confinement(name)?;
         for image in &going.images {
-            self.remove_image(image, events).await;
+            let own = confinement.as_ref().map(|confinement| confinement.own_image(image));
+            self.remove_image(own.as_ref().unwrap_or(image), events).await;
         }
         if going.unfinished.is_empty() { Ok(()) } else { Err(OperationFailure(going.unfinished.join("\n"))) }
     }

@@ -18,7 +18,9 @@ pub(super) fn apply_to_start(
 ) -> Result<(), StoreError> {
     let names = services.iter().map(|service| service.spec.name.as_str());
     let needed = reachable(file, names.collect(), |_| true);
-    let starting: Vec<_> = needed.into_iter().filter_map(|name| follower(tx, name, file)).collect();
+    let starting = needed.into_iter().filter_map(|name| follower(tx, name, file));
+    let starting: Vec<_> =
+        starting.filter(|other| services.iter().any(|service| is_same_project(service, other))).collect();
 
     // Removals come first, because a dependency may have been reversed.
     for service in &starting {
@@ -38,6 +40,12 @@ pub(super) fn apply_to_end(
 ) -> Result<(), StoreError> {
     let ending: Vec<_> = services.iter().filter_map(|service| follower(tx, &service.spec.name, file)).collect();
     ending.iter().try_for_each(|service| add_missing(tx, service, file))
+}
+
+/// The names in a request are the client's, and may be those of another project's services.
+fn is_same_project(one: &Service, other: &Service) -> bool {
+    let [one, other] = [one, other].map(|service| service.spec.compose.as_ref().map(|origin| &origin.project));
+    one == other
 }
 
 /// Returns the record of a service that goes by the file.
@@ -65,7 +73,7 @@ fn add_missing(tx: &mut Tx<'_>, service: &Service, file: &FileDependencies) -> R
 
     let mut additions = Vec::new();
     for other in nearest.into_iter().filter_map(|other| tx.services().named(other)) {
-        if other.id == service.id || tasks::depends_on(tx, other, name) {
+        if other.id == service.id || !is_same_project(service, other) || tasks::depends_on(tx, other, name) {
             continue;
         }
 

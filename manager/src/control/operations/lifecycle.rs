@@ -14,6 +14,7 @@ use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 use tokio::sync::mpsc;
 
 use super::file_dependencies;
+use crate::control::confine::Review;
 use crate::control::{
     ControlApi, ControlError, EventStream, limits,
     watch::{OperationFailure, all_gone, all_stopped},
@@ -160,6 +161,7 @@ impl ControlApi {
         self.adopt_containers(name).await?;
         let mut watcher = self.watcher(events);
         let names: Vec<String> = options.scale.keys().cloned().collect();
+        let found = self.find_used(name).await;
         let services = self
             .inner
             .store
@@ -186,6 +188,12 @@ impl ControlApi {
                     scaled.push((service.id.clone(), spec));
                 }
                 limits::check_tasks(tx, scaled.iter().map(|(_, spec)| spec))?;
+                if let Some(confinement) = self.confinement_in(tx, name)? {
+                    let specs: Vec<_> = scaled.iter().map(|(_, spec)| spec).collect();
+                    let mut review = Review::new(tx, &confinement, &found).with_plan(&specs, &[], &[]);
+                    review.planned_services();
+                    review.finish()?;
+                }
                 for (id, spec) in scaled {
                     tx.modify::<Service>(&id, |service| service.spec = spec)?;
                 }

@@ -14,14 +14,14 @@ use hoist_convert::{
 use hoist_proto::id::NodeId;
 use hoist_proto::spec::{
     ClientFile, Mount, PlanAction, PlanStep, ProjectEvent, ProjectFilesOrigin, PullPolicy, RegistryAuth, ResourceKind,
-    SentFiles, TaskImage, UpOptions, UpRequest,
+    SentFiles, TaskImage, UpOptions, UpRequest, project_image_name,
 };
 use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{one_machine, stored_files};
 use crate::control::{
-    ControlApi, ControlError, RequiredImage,
+    ControlApi, ControlError, RequiredImage, confine,
     plan::{PlanningFacts, PreparedPlan, plan},
 };
 use crate::{networks::is_cluster, revisions};
@@ -51,7 +51,8 @@ impl ControlApi {
             )));
         }
         project.name = name.to_owned();
-        let options = request.options;
+        let confinement = self.confinement(name)?;
+        let mut options = request.options;
         if options.force_recreate && options.no_recreate {
             return Err(ControlError::Conflict("--force-recreate and --no-recreate are incompatible".into()));
         }
@@ -66,6 +67,15 @@ impl ControlApi {
             .map_err(|error| ControlError::Conflict(error.to_string()))?;
         let steps = pre_start::expand(&mut project).map_err(ControlError::Invalid)?;
         let steps_of = |name: &String| steps.get(name).into_iter().flatten().cloned();
+        let mut sent_files = request.sent_files;
+        if let Some(confinement) = &confinement {
+            confine::check_project(confinement, &mut project, &request.files)?;
+            for files in sent_files.iter_mut().flat_map(BTreeMap::values_mut) {
+                files.image = confinement.own_image(&files.image);
+            }
+        }
+        self.use_own_images(&mut project, &mut options, confinement.is_some(), request.passed_by.as_ref()).await;
+
         let chosen: Vec<String> =
             options.services.iter().flat_map(|name| std::iter::once(name.clone()).chain(steps_of(name))).collect();
         let mut inputs = ConversionInputs { built: options.to_be_built.clone(), ..ConversionInputs::default() };
@@ -78,7 +88,7 @@ impl ControlApi {
             };
             inputs.files.insert(path, bytes);
         }
-        let local_files = host_files(&project, &inputs).await;
+        let local_files = if confinement.is_some() { BTreeMap::new() } else { host_files(&project, &inputs).await };
         inputs.is_standalone = !options.stack && !self.inner.store.view(is_cluster);
         // In a cluster, all tasks of a release must have the same content, on whichever node they run.
         if inputs.is_standalone {
@@ -92,8 +102,9 @@ impl ControlApi {
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
             active,
             own_paths: request.own_paths,
-            file_images: self.find_sent_files(request.sent_files.as_ref(), request.passed_by.as_ref()).await,
-            sent_files: request.sent_files,
+            file_images: self.find_sent_files(sent_files.as_ref(), request.passed_by.as_ref()).await,
+            sent_files,
+            confinement,
             inputs: request.inputs,
             file_sources: local_file_sources(&project, &local_files),
             containers: containers.into_iter().map(|container| (container.id.clone(), container)).collect(),
@@ -142,6 +153,9 @@ impl ControlApi {
                 spec.task.registry_auth = request.credentials.get(image).cloned().map(RegistryAuth);
             }
         }
+        if known.confinement.is_some() {
+            known.found = self.find_declared(&desired).await;
+        }
         self.note_exposed_ports(&desired, &mut known).await;
         let volumes = desired.volumes.iter().filter_map(|wanted| self.inner.images.volume(&wanted.spec.name));
         known.volumes = volumes.map(|volume| (volume.name.clone(), volume)).collect();
@@ -150,6 +164,7 @@ impl ControlApi {
         let unnamed = builds().filter(|service| service.image.is_none()).map(|service| project.image_of(service));
         let mut local: BTreeSet<_> = unnamed.chain(options.to_be_built.iter().cloned()).collect();
         local.extend(known.kept_images.keys().cloned());
+        local.extend(known.images.keys().filter(|image| project_image_name(name, image) == **image).cloned());
         if options.pull.is_none() {
             local.extend(self.recent_images(&project).await);
         }
@@ -355,6 +370,10 @@ impl ControlApi {
                 let fetched = self.inner.images.ensure(wanted, events).await;
                 prepared.known.images.extend(fetched.map(|id| (image.to_owned(), id)));
             }
+        }
+        if let Some(confinement) = &prepared.known.confinement {
+            let used = prepared.desired.services.iter().map(|service| service.spec.task.container.image.as_str());
+            self.check_images(confinement, used.chain(mounted_images(&prepared.desired)).collect()).await?;
         }
         self.note_exposed_ports(&prepared.desired, &mut prepared.known).await;
         if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }

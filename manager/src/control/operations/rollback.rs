@@ -18,7 +18,8 @@ use tokio::sync::mpsc;
 use crate::{
     control::{
         ControlApi, ControlError, EventStream, adoption,
-        plan::{PreparedPlan, plan_rollback},
+        confine::objects_of,
+        plan::{PlanningFacts, PreparedPlan, plan_rollback},
         watch::OperationFailure,
     },
     networks::is_cluster,
@@ -30,6 +31,7 @@ struct RollbackTarget {
     revision: Arc<Revision>,
     services: Vec<ServiceSpec>,
     warnings: Vec<String>,
+    facts: PlanningFacts,
 }
 
 fn refusal(revision: &Revision, why: &str) -> ControlError {
@@ -71,7 +73,8 @@ impl ControlApi {
     /// Returns what a rollback would do, and what it would not restore. Changes nothing, and pulls no image.
     #[hoist_toolbox::boxed]
     pub async fn rollback_plan(&self, project: &str, number: Option<u64>) -> Result<RollbackPlan, ControlError> {
-        let RollbackTarget { revision, mut services, mut warnings } = self.rollback_target(project, number).await?;
+        let RollbackTarget { revision, mut services, mut warnings, facts } =
+            self.rollback_target(project, number).await?;
         for spec in &mut services {
             if self.find_on_any_node(spec.task.image_key(), None).await.is_some() {
                 self.locate_for_rollback(&revision, spec).await?;
@@ -89,7 +92,7 @@ impl ControlApi {
             if let Some(containers) = containers.as_ref().filter(|_| !is_cluster(tx)) {
                 adoption::record(tx, project, &self.inner.node, containers)?;
             }
-            plan_rollback(tx, project, &services)
+            plan_rollback(tx, project, &services, &facts)
         });
         let mut plan = self.check_rollback(&revision, preview.await?).await?.plan;
         plan.warnings.extend(warnings);
@@ -111,13 +114,13 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         self.adopt_containers(project).await?;
-        let RollbackTarget { revision, mut services, warnings } =
+        let RollbackTarget { revision, mut services, warnings, facts } =
             self.rollback_target(project, options.revision).await?;
         for spec in &mut services {
             self.locate_for_rollback(&revision, spec).await?;
         }
 
-        let preview = self.inner.store.view(|tables| plan_rollback(tables, project, &services));
+        let preview = self.inner.store.view(|tables| plan_rollback(tables, project, &services, &facts));
         let preview = self.check_rollback(&revision, preview).await?;
         for message in warnings {
             let _ = events.send(ProjectEvent::Warning { message }).await;
@@ -134,7 +137,7 @@ impl ControlApi {
         };
         let mut watcher = self.watcher(events);
         let written = self.inner.store.update(|tx| {
-            let mut planned = plan_rollback(tx, project, &services)?;
+            let mut planned = plan_rollback(tx, project, &services, &facts)?;
             let baseline = revisions::begin(tx, project)?;
             std::mem::take(&mut planned.writes).write(tx)?;
             revisions::record(tx, baseline, &source)?;
@@ -147,6 +150,7 @@ impl ControlApi {
     }
 
     async fn rollback_target(&self, project: &str, number: Option<u64>) -> Result<RollbackTarget, ControlError> {
+        let confinement = self.confinement(project)?;
         let history = self.history(project)?;
         let revision = choose(&history, project, number)?;
         let mut services = revision.services.clone();
@@ -162,7 +166,13 @@ impl ControlApi {
             warnings.extend(kept::keep_route_credentials(tables, &mut services, &revisions::present(tables, project)));
             warnings.extend(kept::unrestored(tables, &services));
         });
-        Ok(RollbackTarget { revision, services, warnings })
+
+        let mut facts = PlanningFacts { confinement, ..PlanningFacts::default() };
+        if facts.confinement.is_some() {
+            facts.found =
+                self.find_objects(services.iter().flat_map(|spec| objects_of(&spec.task.container)).collect()).await;
+        }
+        Ok(RollbackTarget { revision, services, warnings, facts })
     }
 
     async fn locate_for_rollback(&self, revision: &Revision, spec: &mut ServiceSpec) -> Result<(), ControlError> {
@@ -180,7 +190,10 @@ impl ControlApi {
         revision: &Revision,
         preview: Result<PreparedPlan, ControlError>,
     ) -> Result<PreparedPlan, ControlError> {
-        let refused = |error: ControlError| refusal(revision, &hoist_toolbox::chain(&error));
+        let refused = |error: ControlError| match error {
+            ControlError::Forbidden(why) => ControlError::Forbidden(refusal(revision, &why).to_string()),
+            error => refusal(revision, &hoist_toolbox::chain(&error)),
+        };
         let preview = preview.map_err(refused)?;
 
         if let Some(directory) = self.deleted_release(&preview.writes.services).await {

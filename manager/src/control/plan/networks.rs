@@ -15,7 +15,7 @@ use ipnet::IpNet;
 
 use super::ProjectPlanner;
 use crate::{
-    control::ControlError,
+    control::{ControlError, confine::is_under_rules},
     networks::{is_cluster, overlap},
 };
 
@@ -74,6 +74,11 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     .project
                     .as_ref()
                     .map_or_else(|| "outside of any project".into(), |p| format!("of project {p:?}"));
+                if is_under_rules(planner.tables, there.project.as_deref()) {
+                    return Err(ControlError::Conflict(format!(
+                        "network {name:?} {whose} already exists; declare it as external to use it"
+                    )));
+                }
                 planner.warn(format!(
                     "network {name:?} {whose} already exists and is used as it is; declare it as external"
                 ));

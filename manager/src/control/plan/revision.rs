@@ -8,7 +8,12 @@ use super::{PlanningFacts, PreparedPlan, ProjectPlanner, orphans, service};
 use crate::{control::ControlError, revisions, routes, tasks::missing_record};
 
 /// Plans that the project has exactly these services again. Its networks and volumes stay as they are.
-pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> Result<PreparedPlan, ControlError> {
+pub(crate) fn plan(
+    tables: &Tables,
+    project: &str,
+    services: &[ServiceSpec],
+    facts: &PlanningFacts,
+) -> Result<PreparedPlan, ControlError> {
     let known = services.iter().map(|spec| revisions::key(spec).to_owned()).collect();
     let mut desired = DesiredProject { project: project.to_owned(), known, ..DesiredProject::default() };
     let options = UpOptions { remove_orphans: true, ..UpOptions::default() };
@@ -33,7 +38,7 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
         service::keep_autoscaled_count(tables, &mut spec);
         // Two services may have different images of the same name.
         let image = spec.task.image.iter().map(|image| (spec.task.container.image.clone(), image.id.clone()));
-        let known = PlanningFacts { images: image.collect(), ..PlanningFacts::default() };
+        let known = PlanningFacts { images: image.collect(), ..facts.clone() };
         let wanted = DesiredService {
             key: revisions::key(&spec).to_owned(),
             spec: spec.clone(),
@@ -51,11 +56,9 @@ pub(crate) fn plan(tables: &Tables, project: &str, services: &[ServiceSpec]) -> 
         desired.services.push(wanted);
     }
 
-    let known = PlanningFacts::default();
-    let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: &known, planned };
+    let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: facts, planned };
     orphans(&mut planner);
-    planner.planned.check(tables)?;
-    Ok(planner.planned)
+    planner.finish()
 }
 
 /// Refers to the networks that now have the names of the definition's, which may have been created again since.

@@ -246,6 +246,10 @@ fn is_named_by_others(planner: &ProjectPlanner<'_>, wanted: &DesiredService) -> 
 }
 
 pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut spec: ServiceSpec) -> Service {
+    if let Some(confinement) = &planner.known.confinement {
+        spec.task.container.fence = Some(confinement.fence());
+    }
+
     let there = planner.tables.services().named(&spec.name).cloned();
     let running = !planner.options.no_start;
     let Some(there) = there else {

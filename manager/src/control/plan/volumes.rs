@@ -14,7 +14,10 @@ use hoist_proto::{
 };
 
 use super::ProjectPlanner;
-use crate::{control::ControlError, protocol_version};
+use crate::{
+    control::{ControlError, confine::is_under_rules},
+    protocol_version,
+};
 
 /// Returns whether the volume's name is a template, which gives each task a separate volume.
 pub(crate) fn is_template(name: &str) -> bool {
@@ -143,7 +146,12 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                     .as_ref()
                     .map_or_else(|| "outside of any project".into(), |p| format!("of project {p:?}"));
                 // Default names are equal only by accident, as for `b_c` of project `a` and `c` of project `a_b`.
-                if *name == format!("{}_{}", desired.project, wanted.key) || there.removing || has_settings {
+                let is_default_name = *name == format!("{}_{}", desired.project, wanted.key);
+                if is_default_name
+                    || there.removing
+                    || has_settings
+                    || is_under_rules(planner.tables, there.project.as_deref())
+                {
                     return Err(ControlError::Conflict(format!(
                         "volume {name:?} {whose} already exists; declare it as external to use it"
                     )));

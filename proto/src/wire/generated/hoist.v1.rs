@@ -152,6 +152,9 @@ pub struct FindImageResponse {
     /// The images that nodes have pulled under this name, the latest first.
     #[prost(message, repeated, tag = "5")]
     pub pulled: ::prost::alloc::vec::Vec<PulledImage>,
+    /// Its name is one in the cluster's own registry, which only managers can read.
+    #[prost(bool, tag = "6")]
+    pub is_pushed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PulledImage {

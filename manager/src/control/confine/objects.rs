@@ -1,0 +1,215 @@
+//! Whose a volume, a network, a secret, a service or a host is. Records and labels tell, and never names.
+
+use std::collections::BTreeMap;
+
+use hoist_proto::{
+    label,
+    spec::{Config, NotAllowed, ResourceKind, Route, Secret, ServiceSpec, name_fits},
+};
+use hoist_store::{RecordIndex, Tables};
+
+use super::{FoundObjects, Review};
+use crate::{
+    control::{
+        StoredFile,
+        file_versions::{self, declared_name},
+    },
+    revisions, routes,
+};
+
+/// The networks that every node has.
+const BUILT_IN_NETWORKS: [&str; 6] = ["bridge", "default", "host", "none", "ingress", ""];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// There is no such object.
+    Nobody,
+    Project(String),
+    /// It belongs to no project.
+    Admins,
+}
+
+impl Owner {
+    fn of(project: Option<&String>) -> Self {
+        project.cloned().map_or(Self::Admins, Self::Project)
+    }
+}
+
+pub(super) fn owner(tables: &Tables, found: &FoundObjects, kind: ResourceKind, name: &str) -> Owner {
+    let recorded = match kind {
+        ResourceKind::Volume => tables.volumes().named(name).map(|volume| volume.project.as_ref()),
+        _ if BUILT_IN_NETWORKS.contains(&name) => return Owner::Admins,
+        _ => tables.networks().named(name).map(|network| {
+            network.project.as_ref().or(network.spec.labels.get(label::PROJECT).filter(|_| !network.external))
+        }),
+    };
+    let labelled = found.get(&(kind, name.to_owned())).map(Option::as_ref);
+    // An anonymous volume has neither a record nor labels.
+    let claim = tables.claims().by(RecordIndex::Source, name).next().filter(|_| kind == ResourceKind::Volume);
+    let claimed = claim.map(|record| record.claim.project.as_ref());
+
+    match recorded.flatten() {
+        Some(project) => Owner::Project(project.clone()),
+        None => labelled.or(recorded).or(claimed).map_or(Owner::Nobody, Owner::of),
+    }
+}
+
+/// Returns whether users who are no admins may deploy a project, so that what it has must not pass for another's.
+pub(in crate::control) fn is_under_rules(tables: &Tables, project: Option<&str>) -> bool {
+    let entries = tables.access_rules().into_iter().flat_map(|rules| &rules.projects);
+    let mut deployed = entries.filter(|(_, rule)| !rule.deploy.is_empty());
+    project.is_some_and(|project| deployed.any(|(pattern, _)| name_fits(pattern, project)))
+}
+
+/// Returns whether a container of the service may have this name.
+fn has_container(spec: &ServiceSpec, name: &str) -> bool {
+    let Some(origin) = &spec.compose else { return false };
+    let separator = if origin.underscores { '_' } else { '-' };
+    let number = name.strip_prefix(&format!("{}{separator}{}{separator}", origin.project, origin.service));
+
+    match &origin.container_name {
+        Some(given) => given == name,
+        None => number.is_some_and(|number| number.parse::<u32>().is_ok()),
+    }
+}
+
+impl Review<'_> {
+    fn is_own(&self, project: Option<&String>) -> bool {
+        project == Some(&self.confinement.project)
+    }
+
+    /// Checks a volume or a network that a container gets, and that is created if it does not exist.
+    pub(super) fn used_object(&mut self, kind: ResourceKind, name: &str) {
+        if !self.confinement.limits.lists_external(name) || name.contains("{{") {
+            self.defined_object(kind, name);
+        }
+    }
+
+    /// Checks a volume or a network that is said to exist. One that does not may become another's at any time.
+    pub(super) fn external_object(&mut self, kind: ResourceKind, name: &str) {
+        let is_own = matches!(owner(self.tables, self.found, kind, name), Owner::Project(project) if self.is_own(Some(&project)));
+        if !is_own && !self.confinement.limits.lists_external(name) {
+            self.foreign(&kind.to_string(), name);
+        }
+    }
+
+    pub(super) fn external_file(&mut self, name: &str, is_secret: bool) {
+        let labels = match is_secret {
+            true => file_versions::named::<Secret>(self.tables, name).map(|secret| &secret.labels),
+            false => file_versions::named::<Config>(self.tables, name).map(|config| &config.labels),
+        };
+        if !self.is_own(labels.and_then(|labels| labels.get(label::PROJECT)))
+            && !self.confinement.limits.lists_external(name)
+        {
+            self.foreign(if is_secret { "secret" } else { "config" }, name);
+        }
+    }
+
+    pub(in crate::control) fn own_volume(&mut self, name: &str) {
+        self.defined_object(ResourceKind::Volume, name);
+    }
+
+    /// Checks that a volume or a network is the project's, or can become that.
+    pub(super) fn defined_object(&mut self, kind: ResourceKind, name: &str) {
+        if name.contains("{{") {
+            return self.needs_trust_if(true, &format!("the template in the name of {kind} {name}"));
+        }
+
+        match owner(self.tables, self.found, kind, name) {
+            Owner::Project(project) if self.is_own(Some(&project)) => {}
+            Owner::Nobody => self.unclaimed_name(&kind.to_string(), name),
+            Owner::Project(_) | Owner::Admins => self.foreign(&kind.to_string(), name),
+        }
+    }
+
+    fn foreign(&mut self, kind: &str, name: &str) {
+        if self.confinement.limits.lists_external(name) {
+            return self.refuse(NotAllowed(format!(
+                "{kind} {name} is not the project's own: declare it as external, without settings"
+            )));
+        }
+        self.needs_listing(&format!("{kind} {name}, which is not the project's own,"), "external", name);
+    }
+
+    /// Refuses a new name that another project would get by default, and could then not have.
+    pub(super) fn unclaimed_name(&mut self, kind: &str, name: &str) {
+        let is_default_of =
+            |project: &String| name.strip_prefix(project).is_some_and(|rest| rest.starts_with(['_', '-']));
+
+        if !is_default_of(&self.confinement.project) && self.confinement.other_projects.iter().any(is_default_of) {
+            let project = &self.confinement.project;
+            self.refuse(NotAllowed(format!(
+                "{kind} {name} has a name of another project: choose one such as {project}_NAME"
+            )));
+        }
+    }
+
+    /// Checks a secret or config that is used, by the id of its record.
+    pub(super) fn stored_file(&mut self, id: &str) {
+        let (secrets, configs) = (self.new_secrets, self.new_configs);
+        let secret = describe::<Secret>(self.tables, secrets, id).map(|found| ("secret", found));
+        let found = secret.or_else(|| describe::<Config>(self.tables, configs, id).map(|found| ("config", found)));
+
+        // Nodes refuse an id that has no record.
+        let Some((kind, (name, labels))) = found else { return };
+        if !self.is_own(labels.get(label::PROJECT)) && !self.confinement.limits.lists_external(&name) {
+            self.foreign(kind, &name);
+        }
+    }
+
+    /// Refuses to define a secret or config under a name by which others find theirs.
+    pub(super) fn defined_file(&mut self, name: &str, is_secret: bool) {
+        let is_taken = if is_secret { self.is_taken::<Secret>(name) } else { self.is_taken::<Config>(name) };
+        let kind = if is_secret { "secret" } else { "config" };
+        if is_taken { self.foreign(kind, name) } else { self.unclaimed_name(kind, name) }
+    }
+
+    fn is_taken<T: StoredFile>(&self, name: &str) -> bool {
+        let mut named =
+            self.tables.of::<T>().iter().filter(|file| declared_name(&***file).unwrap_or(file.name()) == name);
+        named.any(|file| !self.is_own(file.labels().get(label::PROJECT)))
+    }
+
+    /// Refuses the full name of a service that exists outside the project.
+    pub(super) fn own_service(&mut self, name: &str) {
+        let Some(service) = self.tables.services().named(name) else { return };
+        let project = service.spec.compose.as_ref().map(|origin| &origin.project);
+        self.needs_trust_if(!self.is_own(project), &format!("service {name}, which is not the project's own,"));
+    }
+
+    /// Checks a container whose namespaces or mounts another one gets, and with them its privileges.
+    pub(super) fn other_container(&mut self, name: &str) {
+        let Some(other) = self.services().find(|spec| has_container(spec, name)) else {
+            return self.needs_trust_if(true, &format!("container {name}, which no service of the project has,"));
+        };
+
+        // A planned one has its own turn.
+        if self.planned.iter().all(|planned| planned.name != other.name) && self.shared.insert(other.name.clone()) {
+            let shares = format!("{}, which shares with service {}", self.subject, revisions::key(other));
+            let subject = std::mem::replace(&mut self.subject, shares);
+            self.container(&other.task.container);
+            self.subject = subject;
+        }
+    }
+
+    pub(super) fn host(&mut self, host: &String) {
+        let limits = &self.confinement.limits;
+        if !limits.hosts.iter().any(|pattern| name_fits(pattern, host)) {
+            return self.needs_listing(&format!("a route for {host}"), "hosts", host);
+        }
+
+        // Another path of a host gets its cookies, and a host under a wildcard takes its requests.
+        let wildcard = Route::wildcard_of(host).filter(|_| !limits.hosts.contains(host));
+        let mut routing = routes::projects_of_host(self.tables, host, wildcard.as_ref()).into_iter();
+        if routing.any(|project| !self.is_own(Some(&project))) && !limits.lists_external(host) {
+            self.needs_listing(&format!("a route for {host}, which another project serves,"), "external", host);
+        }
+    }
+}
+
+/// Returns the name and the labels of a record that is planned or stored.
+fn describe<T: StoredFile>(tables: &Tables, planned: &[T], id: &str) -> Option<(String, BTreeMap<String, String>)> {
+    let mut all = planned.iter().chain(tables.of::<T>().iter().map(|file| &**file));
+    let file = all.find(|file| file.id().to_string() == id)?;
+    Some((declared_name(file).unwrap_or(file.name()).to_owned(), file.labels().clone()))
+}
