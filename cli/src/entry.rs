@@ -444,10 +444,10 @@ fn choice(global: &GlobalFlags) -> DaemonSelection {
     });
     // Scripts pass variables that may be empty.
     let context = global.context.clone().filter(|name| !name.is_empty());
-    DaemonSelection { host: global.host.clone(), context, tls }
+    DaemonSelection { host: global.host.clone(), context, tls, run_root: global.run_root.clone() }
 }
 
-/// Returns the client for `-H`, `--context`, `HOIST_HOST`, `DOCKER_HOST` or the current context. Without any of them it
+/// Returns the client for `-H`, `--context`, `HOIST_TOKEN`, `HOIST_HOST`, `DOCKER_HOST` or the current context. Without any of them it
 /// uses the socket in the run root.
 fn client(edition: Edition, global: &GlobalFlags, for_queue: bool) -> Result<Client, Failure> {
     let named = contexts::client(&choice(global), &ContextStore::in_config_dir(&config_dir(global)))?;

@@ -16,6 +16,8 @@ pub enum ContextCommand {
     Import(ContextImportArgs),
     /// Show details of contexts
     Inspect(ContextInspectArgs),
+    /// Store a token from standard input in a context, and create that if necessary
+    Login(ContextLoginArgs),
     /// List contexts
     #[command(visible_alias = "list")]
     Ls(ContextLsArgs),
@@ -93,6 +95,13 @@ pub struct ContextInspectArgs {
     /// Names of the contexts [default: the current one]
     #[arg(value_name = "CONTEXT")]
     pub names: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hoist context login prod < token")]
+pub struct ContextLoginArgs {
+    #[arg(value_name = "CONTEXT")]
+    pub name: String,
 }
 
 #[derive(Debug, Args)]

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod backup;
 pub mod build;
 pub mod builders;
@@ -192,6 +193,33 @@ top_level! {
         after_help = "Example:\n  hoist notify add ops https://ntfy.example/ops"
     )]
     Notify { #[command(subcommand)] command: notify::NotifyCommand },
+    /// Manage who may view and deploy which project
+    #[command(
+        display_order = 5,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist access rules access.yaml"
+    )]
+    Access { #[command(subcommand)] command: access::AccessCommand },
+    /// Manage the tokens of users and CI
+    #[command(
+        display_order = 5,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist token create ci --expires 90d"
+    )]
+    Token { #[command(subcommand)] command: access::TokenCommand },
+    /// Manage the images that were pushed to the cluster
+    #[command(
+        display_order = 5,
+        subcommand_required = true,
+        arg_required_else_help = true,
+        after_help = "Example:\n  hoist registry ls shop"
+    )]
+    Registry { #[command(subcommand)] command: registry::RegistryCommand },
+    /// Show who has changed what, and what was refused
+    #[command(display_order = 5)]
+    Audit(access::AuditArgs),
 
     /// Create a container from an image and run a command in it
     #[command(display_order = 2)]

@@ -4,11 +4,14 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod device;
 pub mod file;
 pub mod gpu;
 pub mod node;
 pub mod notify;
+pub mod pushed;
 pub mod route;
 pub mod service;
 pub mod swarm;
+pub mod token;

@@ -11,7 +11,7 @@ pub mod system;
 pub mod timeline;
 
 use hoist_cli_base::each;
-pub use hoist_cli_cluster::{device, file, gpu, node, notify, route, service, swarm};
+pub use hoist_cli_cluster::{access, device, file, gpu, node, notify, pushed, route, service, swarm, token};
 pub use hoist_cli_compose::{build, compose};
 use hoist_cli_engine::prompt;
 pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
@@ -20,6 +20,7 @@ use super::{
     CommandResult, Context,
     args::{
         Command,
+        access::AccessCommand,
         build::BuildxCommand,
         compose::ComposeCommand,
         container::ContainerCommand,
@@ -53,12 +54,13 @@ pub fn project_context(command: &Command) -> Option<String> {
     compose::project::context(project)
 }
 
-/// Returns whether a command is about the job queue, which non-root users can also use.
+/// Returns whether all users can use a command, as those about the job queue.
 pub fn is_for_queue(command: &Command) -> bool {
     use Command as C;
     matches!(
         command,
         C::Job { .. }
+            | C::Access { command: AccessCommand::Show(_) }
             | C::Session { .. }
             | C::Gpu { .. }
             | C::Queue(_)
@@ -102,6 +104,10 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Backup { command } => volume::backup::run(cx, command).await,
         C::Route { command } => route::run(cx, command).await,
         C::Notify { command } => notify::run(cx, command).await,
+        C::Access { command } => access::run(cx, command).await,
+        C::Token { command } => token::run(cx, command).await,
+        C::Registry { command } => pushed::run(cx, command).await,
+        C::Audit(args) => timeline::audit::run(cx, args).await,
         C::Sbatch(args) => job::slurm::run(cx, "sbatch", args).await,
         C::Srun(args) => job::slurm::run(cx, "srun", args).await,
         C::Salloc(args) => job::slurm::run(cx, "salloc", args).await,

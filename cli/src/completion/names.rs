@@ -10,7 +10,7 @@ use hoist_docker::dto::network::Network;
 use hoist_docker::dto::node::Node;
 use hoist_docker::dto::service::Service;
 use hoist_docker::dto::volume::{Volume, VolumeList};
-use hoist_proto::spec::{Job, ProjectSummary, RouteSummary, Session};
+use hoist_proto::spec::{Job, ProjectSummary, PushedImage, RouteSummary, Session, TokenSummary};
 use serde::de::DeserializeOwned;
 
 use super::here;
@@ -39,6 +39,8 @@ pub enum CandidateKind {
     Jobs,
     Sessions,
     RouteHosts,
+    Tokens,
+    PushedImages,
     /// `CONTAINER:` for `cp`, which also takes paths.
     ContainerPaths,
     /// `JOB:` for `job cp`.
@@ -67,6 +69,8 @@ impl CandidateKind {
             ("SERVICE", _) => Self::Services,
             ("HOST", _) if first == "route" => Self::RouteHosts,
             ("JOB", _) => Self::Jobs,
+            ("TOKEN", _) if first == "token" => Self::Tokens,
+            ("PUSHED", _) => Self::PushedImages,
             ("JOB:PATH", _) => Self::JobPaths,
             ("SESSION", _) if verb != "create" => Self::Sessions,
             ("SRC" | "DEST", _) if commands == ["cp"] || commands == ["container", "cp"] => Self::ContainerPaths,
@@ -124,6 +128,12 @@ async fn ask(kind: CandidateKind, client: &Client) -> NameCandidates {
         }
         CandidateKind::Projects => {
             named(client, "/hoist/v1/projects", |one: ProjectSummary| (one.name, String::new())).await
+        }
+        CandidateKind::Tokens => {
+            named(client, "/hoist/v1/tokens", |one: TokenSummary| (one.id.to_string(), one.user)).await
+        }
+        CandidateKind::PushedImages => {
+            named(client, "/hoist/v1/registry/images", |one: PushedImage| (one.name(), String::new())).await
         }
         CandidateKind::RouteHosts => route_hosts(client).await,
         CandidateKind::Images => images(client).await,

@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use hoist_docker::dto::system::SystemVersionResponse;
+use hoist_link::access::AccessToken;
 use hoist_oci::Platform;
 use http_body_util::{Empty, combinators::BoxBody};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -22,10 +23,10 @@ use tokio::{
 
 use super::{
     Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles,
-    autostart::{DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME, WhenAbsent},
+    autostart::{DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME, WhenAbsent, has_project_rights},
     early_response::EarlyResponseStream,
     ssh::DialOptions,
-    unit,
+    tls, unit,
 };
 use crate::printer::Printer;
 
@@ -48,6 +49,11 @@ type KeptConnection = (SendRequest<RequestBody>, Instant);
 pub struct Client {
     host: DaemonHost,
     tls: Option<TlsFiles>,
+    token: Option<AccessToken>,
+    /// The project that the command is about, once that is known.
+    project: Arc<Mutex<Option<String>>>,
+    /// Whether the access rules give this Unix account a role, once that has been asked.
+    has_project_rights: Arc<OnceLock<bool>>,
     when_absent: WhenAbsent,
     /// Whether users without root can also run the command.
     for_queue: bool,
@@ -72,6 +78,9 @@ impl Client {
         Self {
             host,
             tls: None,
+            token: None,
+            project: Arc::default(),
+            has_project_rights: Arc::default(),
             when_absent,
             for_queue: false,
             headers: Vec::new(),
@@ -96,6 +105,27 @@ impl Client {
     /// Creates a client of a daemon on another machine, which is identified by its certificate.
     pub fn over_tls(host: DaemonHost, files: TlsFiles) -> Self {
         Self { tls: Some(files), ..Self::new(host) }
+    }
+
+    /// Creates a client that acts as the user of a token. Over TCP, the token also identifies the cluster.
+    pub fn with_token(host: DaemonHost, token: AccessToken) -> Self {
+        Self { token: Some(token), ..Self::new(host).for_queue() }
+    }
+
+    /// Names the project for the requests that do not tell it themselves, such as builds. A user who is no admin may make
+    /// those only within a project.
+    pub fn work_in_project(&self, name: &str) {
+        *self.project.lock().unwrap_or_else(PoisonError::into_inner) = Some(name.to_owned());
+    }
+
+    /// Returns the headers that tell who asks, and in which project.
+    pub(super) fn access_headers(&self) -> impl Iterator<Item = (&'static str, http::HeaderValue)> {
+        let token = self.token.as_ref().map(|token| ("authorization", format!("Bearer {token}")));
+        let project = self.project.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let project = project.map(|name| (hoist_docker::PROJECT_HEADER, name));
+
+        // A name that fits no header is no project's, which the daemon will say.
+        token.into_iter().chain(project).filter_map(|(name, value)| Some((name, value.parse().ok()?)))
     }
 
     /// Sets the additional headers for each request.
@@ -248,7 +278,12 @@ impl Client {
             }
             other => other,
         };
-        stream.map_err(|source| ClientError::Connect { host: self.host.to_string(), source })
+
+        let host = self.host.to_string();
+        stream.map_err(|source| match source.kind() {
+            io::ErrorKind::InvalidData if self.token.is_some() => ClientError::OtherCluster { host, source },
+            _ => ClientError::Connect { host, source },
+        })
     }
 
     /// Checks whether a daemon on this machine answers.
@@ -277,7 +312,7 @@ impl Client {
 
     /// Returns the error for a request that got no response.
     pub(super) fn no_response_error(&self, err: hyper::Error) -> ClientError {
-        let is_plain = matches!(self.host, DaemonHost::Tcp(_)) && self.tls.is_none();
+        let is_plain = matches!(self.host, DaemonHost::Tcp(_)) && self.tls.is_none() && self.token.is_none();
         if is_plain && (err.is_parse() || err.is_incomplete_message()) {
             return ClientError::SpeaksTls { host: self.host.to_string() };
         }
@@ -304,6 +339,9 @@ impl Client {
     }
 
     async fn dial(&self) -> io::Result<Pin<Box<dyn DaemonStream>>> {
+        if let (DaemonHost::Tcp(address), Some(token)) = (&self.host, &self.token) {
+            return Ok(Box::pin(tls::connect_to_cluster(address, token).await?));
+        }
         if let (DaemonHost::Tcp(address), Some(files)) = (&self.host, &self.tls) {
             return Ok(Box::pin(files.connect(address).await?));
         }
@@ -318,10 +356,13 @@ impl Client {
     }
 
     async fn dial_socket(&self, path: &Path) -> io::Result<UnixStream> {
+        let public = path.with_file_name(PUBLIC_SOCKET_NAME);
+        let may_use_public = || self.for_queue || *self.has_project_rights.get_or_init(|| has_project_rights(&public));
+
         match UnixStream::connect(path).await {
-            Err(denied) if denied.kind() == io::ErrorKind::PermissionDenied && self.for_queue => {
+            Err(denied) if denied.kind() == io::ErrorKind::PermissionDenied && may_use_public() => {
                 // A socket that the user has named may have no public one beside it, and then its own error is more useful.
-                let public = UnixStream::connect(path.with_file_name(PUBLIC_SOCKET_NAME)).await;
+                let public = UnixStream::connect(&public).await;
                 public.map_err(|absent| if self.autostart().is_some() { absent } else { denied })
             }
             other => other,

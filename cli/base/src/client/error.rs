@@ -18,6 +18,13 @@ pub enum ClientError {
         #[source]
         source: io::Error,
     },
+    /// The server has no certificate of the authority that the token names.
+    #[error("{host} is not the cluster of this token, which was therefore not sent")]
+    OtherCluster {
+        host: String,
+        #[source]
+        source: io::Error,
+    },
     /// The binary is only the client, and nothing names a daemon.
     #[error("no daemon is chosen, and this is only the client of Hoist, which has none of its own")]
     NoContext,
@@ -74,6 +81,7 @@ impl ClientError {
             Self::Connect { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
                 vec![
                     "run this as root, or join the group that may use the socket (hoist or docker)".to_owned(),
+                    "an admin can give you a role in a project: see hoist access --help".to_owned(),
                     "the job queue may be open to all users: see hoist job --help".to_owned(),
                 ]
             }
@@ -85,6 +93,11 @@ impl ClientError {
                         .to_owned(),
                 ]
             }
+            Self::OtherCluster { .. } => vec![
+                "the address must lead to the endpoint of the access rules, and no proxy on the way may end TLS"
+                    .to_owned(),
+                "if the cluster has been created anew, it needs a new token: hoist token create".to_owned(),
+            ],
             Self::NoContext => vec![
                 "for a machine that has Hoist: hoist context create lab --docker host=ssh://USER@HOST".to_owned(),
                 "for one that has not: hoist node add --init lab --from RELEASE ssh://USER@HOST".to_owned(),

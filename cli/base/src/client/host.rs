@@ -18,6 +18,9 @@ pub enum DaemonHost {
 }
 
 impl DaemonHost {
+    const PLAIN_PORT: u16 = 2375;
+    pub const TLS_PORT: u16 = 2376;
+
     /// Returns the socket of the daemon with this run root.
     pub fn from_run_root(run_root: &Path) -> Self {
         Self::Unix(run_root.join("hoist.sock"))
@@ -30,6 +33,11 @@ impl DaemonHost {
 
     /// Like [`parse`](Self::parse), but with `tls` the default port is that of TLS.
     pub fn parse_for(text: &str, tls: bool) -> Result<Self, ClientError> {
+        Self::parse_with_port(text, if tls { Self::TLS_PORT } else { Self::PLAIN_PORT })
+    }
+
+    /// Like [`parse`](Self::parse), with another default port.
+    pub fn parse_with_port(text: &str, default_port: u16) -> Result<Self, ClientError> {
         let fail = |reason: &str| ClientError::Host { host: text.to_owned(), reason: reason.to_owned() };
         if let Some(path) = text.strip_prefix("unix://") {
             if path.is_empty() {
@@ -46,11 +54,7 @@ impl DaemonHost {
                 return Err(fail("the address is missing"));
             }
             let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-            return Ok(Self::Tcp(if has_port {
-                address.to_owned()
-            } else {
-                format!("{address}:{}", if tls { 2376 } else { 2375 })
-            }));
+            return Ok(Self::Tcp(if has_port { address.to_owned() } else { format!("{address}:{default_port}") }));
         }
         if let Some(place) = text.strip_prefix("ssh://") {
             return SshHost::parse(place).map(Self::Ssh).map_err(fail);

@@ -18,7 +18,7 @@ mod ssh_stream;
 mod tls;
 pub mod unit;
 
-pub use autostart::{Autostart, DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME, UNIT_RUN_ROOT};
+pub use autostart::{Autostart, DAEMON_START_TIMEOUT, PUBLIC_SOCKET_NAME, UNIT_RUN_ROOT, has_project_rights};
 pub use connect::Client;
 pub use encode::{filters, path_segment};
 pub use error::ClientError;

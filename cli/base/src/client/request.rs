@@ -121,6 +121,10 @@ impl<'a> DaemonRequest<'a> {
             .uri(format!("{}{}", self.path, self.query))
             .header(header::HOST, "hoist")
             .header(header::USER_AGENT, concat!("Hoist-Client/", env!("CARGO_PKG_VERSION")));
+        // These come first, so they count even if `HttpHeaders` has another token, for Docker's client.
+        for (name, value) in self.client.access_headers() {
+            request = request.header(name, value);
+        }
         for (name, value) in &self.client.headers {
             request = request.header(name, value);
         }

@@ -1,10 +1,12 @@
-//! Mutual TLS with a daemon on another machine.
+//! TLS with a daemon on another machine: mutual, or with the cluster that a token names.
 
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
+use hoist_link::access::{AccessToken, ENDPOINT_NAME};
 use hoist_toolbox::tls::{AcceptAnyCertificate, TrustedCertificates};
 use rustls::ClientConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
@@ -12,6 +14,31 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::ClientError;
+
+/// How long one of the endpoint's addresses gets, before the next is tried. Its name may lead to several managers.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connects to the first manager at an address that proves to be of the token's cluster.
+pub(super) async fn connect_to_cluster(address: &str, token: &AccessToken) -> std::io::Result<TlsStream<TcpStream>> {
+    let connector = TlsConnector::from(token.client_config().map_err(std::io::Error::other)?);
+    let name = ServerName::try_from(ENDPOINT_NAME).map_err(std::io::Error::other)?;
+    let mut failure = std::io::Error::other("the name has no address");
+
+    for manager in tokio::net::lookup_host(address).await? {
+        let handshake = async {
+            let stream = TcpStream::connect(manager).await?;
+            stream.set_nodelay(true)?;
+            connector.connect(name.clone(), stream).await
+        };
+
+        match tokio::time::timeout(MANAGER_TIMEOUT, handshake).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failure = error,
+            Err(_) => failure = std::io::ErrorKind::TimedOut.into(),
+        }
+    }
+    Err(failure)
+}
 
 /// The certificates and key for mutual TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Exports and imports contexts as archives in Docker's format: `meta.json` and `tls/docker/*`.
+//! Exports and imports contexts as archives in Docker's format: `meta.json`, `tls/docker/*` and a token.
 
 use std::io::{Cursor, Read};
 
@@ -11,6 +11,7 @@ use crate::failure::Failure;
 const MAX_CONTEXT_FILE_BYTES: u64 = 1 << 20;
 /// The certificates and key that a context can have.
 const TLS_FILE_NAMES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+const TOKEN_PATH: &str = "tls/hoist/token";
 
 impl ContextStore {
     /// Returns a context as an archive.
@@ -28,6 +29,9 @@ impl ContextStore {
         for file in TLS_FILE_NAMES.into_iter().filter(|file| dir.join(file).is_file()) {
             add(&format!("tls/docker/{file}"), &fs_err::read(dir.join(file))?)?;
         }
+        if let Some(token) = self.token(name)? {
+            add(TOKEN_PATH, token.to_string().as_bytes())?;
+        }
         Ok(tar.into_inner()?)
     }
 
@@ -35,6 +39,7 @@ impl ContextStore {
     pub fn import(&self, name: &str, archive: &[u8]) -> Result<(), Failure> {
         let mut meta: Option<ContextMeta> = None;
         let mut files = Vec::new();
+        let mut token = None;
         let mut tar = tar::Archive::new(Cursor::new(archive));
         for entry in tar.entries()? {
             let mut entry = entry?;
@@ -48,6 +53,10 @@ impl ContextStore {
                 meta = Some(json::from_slice(&bytes)?);
             } else if let Some(file) = TLS_FILE_NAMES.into_iter().find(|file| path == format!("tls/docker/{file}")) {
                 files.push((file, bytes));
+            } else if path == TOKEN_PATH {
+                token = Some(
+                    String::from_utf8_lossy(&bytes).parse().map_err(|err| Failure::new(format!("{path}: {err}")))?,
+                );
             } else if path.starts_with("tls/kubernetes/") {
                 // Older releases of Docker also exported an endpoint for Kubernetes, which nothing uses.
             } else if !path.ends_with('/') && !entry.header().entry_type().is_dir() {
@@ -56,7 +65,8 @@ impl ContextStore {
         }
         let mut meta = meta.ok_or_else(|| Failure::new("not a context archive: meta.json is missing"))?;
         name.clone_into(&mut meta.name);
-        self.put(&meta, Some(&files))
+        self.put(&meta, Some(&files))?;
+        token.map_or(Ok(()), |token| self.set_token(name, &token))
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use hoist_link::access::AccessToken;
 use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,28 @@ impl ContextStore {
     pub fn tls(&self, name: &str) -> Option<TlsFiles> {
         let dir = self.tls_dir(name);
         dir.is_dir().then(|| TlsFiles::in_dir(&dir))
+    }
+
+    fn token_path(&self, name: &str) -> PathBuf {
+        self.tls_dir(name).with_file_name("hoist").join("token")
+    }
+
+    /// Returns the token of a context, if it has one.
+    pub fn token(&self, name: &str) -> Result<Option<AccessToken>, Failure> {
+        let path = self.token_path(name);
+        let text = match fs_err::read_to_string(&path) {
+            Ok(text) => text,
+            Err(err) if err.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(err) => return Err(err.into()),
+        };
+
+        let damaged = |err| Failure::new(format!("{}: {err}", path.display()));
+        text.parse().map(Some).map_err(|err| damaged(err).hint(format!("store it again: hoist context login {name}")))
+    }
+
+    /// Stores the token of a context. New certificates remove it, as they do the old ones.
+    pub fn set_token(&self, name: &str, token: &AccessToken) -> Result<(), Failure> {
+        write(&self.token_path(name), format!("{token}\n").as_bytes())
     }
 
     /// Returns a context by its name.

@@ -94,6 +94,8 @@ pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Fa
     for warning in &loaded.warnings {
         context.printer.warn(warning.to_string());
     }
+
+    context.client.work_in_project(&loaded.project.name);
     Ok(loaded.project)
 }
 
@@ -277,6 +279,8 @@ pub async fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<Re
             ignored_file: None,
         });
     };
+
+    context.client.work_in_project(&name);
 
     let mut ignored_file = None;
     if let Err(failure) = &loaded

@@ -18,7 +18,8 @@ use std::{
 
 use fs_err::os::unix::fs::OpenOptionsExt;
 use hoist_cli_base::client::{
-    Autostart, Client, ClientError, DAEMON_START_TIMEOUT, DaemonHost, PUBLIC_SOCKET_NAME, UNIT_RUN_ROOT, unit,
+    Autostart, Client, ClientError, DAEMON_START_TIMEOUT, DaemonHost, PUBLIC_SOCKET_NAME, UNIT_RUN_ROOT,
+    has_project_rights, unit,
 };
 use hoist_toolbox::{instance::DEFAULT_DATA_ROOT, user_roots};
 use nix::unistd::{Group, getegid, getgroups};
@@ -49,12 +50,14 @@ pub struct LocalDaemon {
 
 impl LocalDaemon {
     /// Returns the settings for these directories. A user who may not use the machine's daemon gets their own daemon,
-    /// in the user's directories. Commands for the job queue use the machine's daemon if there is one.
+    /// in the user's directories. Commands for the job queue use the machine's daemon if there is one, and so do all
+    /// commands of a user who has a role in its projects.
     pub fn new(data_root: &Path, run_root: &Path, for_queue: bool) -> Self {
         let mut chosen = Self { data_root: data_root.to_owned(), run_root: run_root.to_owned(), config_file: None };
         let answers = |socket: &str| UnixStream::connect(run_root.join(socket)).is_ok();
         let is_usable = || answers("hoist.sock") || for_queue && answers(PUBLIC_SOCKET_NAME);
-        let is_for_machine = || is_usable() || is_stopped_for_caller(run_root, for_queue);
+        let has_role = || has_project_rights(&run_root.join(PUBLIC_SOCKET_NAME));
+        let is_for_machine = || is_usable() || has_role() || is_stopped_for_caller(run_root, for_queue);
         if rustix::process::geteuid().is_root() || run_root == Path::new(UNIT_RUN_ROOT) && is_for_machine() {
             return chosen;
         }

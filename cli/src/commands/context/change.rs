@@ -172,7 +172,9 @@ pub fn select(args: ContextUseArgs, store: &ContextStore, printer: Printer) -> R
     store.set_current(&args.name)?;
     printer.line(&args.name)?;
     printer.say(format!("Current context is now {:?}", args.name));
-    if let Some(variable) = ["HOIST_HOST", "DOCKER_HOST"].into_iter().find(|name| contexts::env(name).is_some()) {
+    if let Some(variable) =
+        ["HOIST_TOKEN", "HOIST_HOST", "DOCKER_HOST"].into_iter().find(|name| contexts::env(name).is_some())
+    {
         printer.warn(format!("{variable} is set and overrides the context"));
     }
     Ok(())

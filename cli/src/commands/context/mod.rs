@@ -1,6 +1,7 @@
 //! `hoist context …`
 
 mod change;
+mod login;
 mod show;
 
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     printer::Printer,
 };
 
-/// Runs a command for contexts, which needs no daemon.
+/// Runs a command for contexts, which needs no daemon of a context.
 pub fn run(command: ContextCommand, choice: &DaemonSelection, store: &ContextStore, printer: Printer) -> CommandResult {
     use ContextCommand as C;
     match command {
@@ -18,6 +19,7 @@ pub fn run(command: ContextCommand, choice: &DaemonSelection, store: &ContextSto
         C::Update(args) => change::update(args, store, printer)?,
         C::Export(args) => change::export(args, store, printer)?,
         C::Import(args) => change::import(args, store, printer)?,
+        C::Login(args) => login::run(&args, choice, store, printer)?,
         C::Rm(args) => change::remove(args, choice, store, printer)?,
         C::Use(args) => change::select(args, store, printer)?,
         C::Inspect(args) => show::inspect(args, choice, store, printer)?,

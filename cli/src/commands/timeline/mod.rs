@@ -1,5 +1,6 @@
 //! `hoist timeline`
 
+pub mod audit;
 mod log_command;
 mod text;
 
@@ -11,6 +12,7 @@ use serde_json::Value;
 use crate::{
     CommandResult, Context, Exit,
     args::timeline::TimelineArgs,
+    client::{ClientError, DaemonRequest},
     failure::Failure,
     format::{ListLayout, ListRow, time},
 };
@@ -43,8 +45,22 @@ const TEMPLATE_FIELDS: ListLayout<'_> = ListLayout {
 
 /// Shows the timeline, oldest first.
 pub async fn run(cx: &Context, args: TimelineArgs) -> CommandResult {
-    let mut timeline = fetch(cx, &args).await?;
-    timeline.entries.reverse();
+    let request = || {
+        cx.client
+            .get("/hoist/v1/timeline")
+            .query_opt("project", args.project.as_ref())
+            .query_opt("node", args.node.as_ref())
+            .query("kind", args.kinds.join(","))
+            .query_opt("severity", args.severity.as_ref())
+            .query_opt("fold", args.no_fold.then_some("false"))
+    };
+    let explain = |error: ClientError| match error.status() {
+        Some(404) => Failure::new("this daemon keeps no timeline").hint("It needs Hoist 0.12.0 or later."),
+        _ => error.into(),
+    };
+
+    let span = Span { since: args.since.as_deref(), until: args.until.as_deref(), limit: args.limit };
+    let timeline = fetch(span, request, explain).await?;
     let rows = &timeline.entries;
 
     match args.format.as_deref() {
@@ -60,11 +76,15 @@ pub async fn run(cx: &Context, args: TimelineArgs) -> CommandResult {
         }
     }
 
-    if timeline.next.is_some() && args.limit.is_none() {
+    say_what_is_missing(cx, &timeline, args.limit);
+    Ok(Exit::OK)
+}
+
+fn say_what_is_missing(cx: &Context, timeline: &TimelineResponse, limit: Option<usize>) {
+    if timeline.next.is_some() && limit.is_none() {
         cx.printer.say(format!("These are the newest {DEFAULT_LIMIT} entries. For more, use --since or --limit."));
     }
     timeline.warnings.iter().for_each(|warning| cx.printer.warn(warning));
-    Ok(Exit::OK)
 }
 
 /// Tells a mistyped name from a quiet night.
@@ -96,33 +116,34 @@ fn last_time_of_day(text: &str, now: &Zoned) -> Option<Timestamp> {
     now.time_zone().to_timestamp(day.to_datetime(time)).ok()
 }
 
-/// Joins as many pages as the limit needs.
-async fn fetch(cx: &Context, args: &TimelineArgs) -> Result<TimelineResponse, Failure> {
-    let since = args.since.as_deref().map(|text| parse_time("since", text)).transpose()?;
-    let until = args.until.as_deref().map(|text| parse_time("until", text)).transpose()?;
-    let limit = match (args.limit, &since) {
+/// Which of the entries that fit a request are wanted.
+struct Span<'a> {
+    since: Option<&'a str>,
+    until: Option<&'a str>,
+    limit: Option<usize>,
+}
+
+/// Joins as many pages as the limit needs, and returns the oldest entry first.
+async fn fetch<'a>(
+    span: Span<'_>,
+    request: impl Fn() -> DaemonRequest<'a>,
+    explain: impl Fn(ClientError) -> Failure,
+) -> Result<TimelineResponse, Failure> {
+    let since = span.since.map(|text| parse_time("since", text)).transpose()?;
+    let until = span.until.map(|text| parse_time("until", text)).transpose()?;
+    let limit = match (span.limit, &since) {
         (Some(0), _) | (None, Some(_)) => usize::MAX,
         (limit, _) => limit.unwrap_or(DEFAULT_LIMIT),
     };
 
     let mut all = TimelineResponse::default();
     loop {
-        let request = cx
-            .client
-            .get("/hoist/v1/timeline")
+        let request = request()
             .query_opt("since", since.as_ref())
             .query_opt("until", until.as_ref())
-            .query_opt("project", args.project.as_ref())
-            .query_opt("node", args.node.as_ref())
-            .query("kind", args.kinds.join(","))
-            .query_opt("severity", args.severity.as_ref())
-            .query_opt("fold", args.no_fold.then_some("false"))
             .query("limit", PAGE_ROWS.min(limit - all.entries.len()).to_string())
             .query_opt("before", all.next.as_ref());
-        let mut page: TimelineResponse = request.read().await.map_err(|error| match error.status() {
-            Some(404) => Failure::new("this daemon keeps no timeline").hint("It needs Hoist 0.12.0 or later."),
-            _ => error.into(),
-        })?;
+        let mut page: TimelineResponse = request.read().await.map_err(&explain)?;
 
         page.warnings.retain(|warning| !all.warnings.contains(warning));
         all.warnings.extend(page.warnings);
@@ -130,6 +151,7 @@ async fn fetch(cx: &Context, args: &TimelineArgs) -> Result<TimelineResponse, Fa
         all.next = page.next;
 
         if all.next.is_none() || all.entries.len() >= limit {
+            all.entries.reverse();
             return Ok(all);
         }
     }
