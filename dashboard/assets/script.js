@@ -36,7 +36,7 @@
     busy = true;
     try {
       const answer = await fetch(location.href, { signal: AbortSignal.timeout(10000) });
-      if (answer.status === 401) return location.reload();
+      if (answer.status === 401 || answer.status === 403) return location.reload();
       // A proxy answers with 502 to 504 in place of the daemon.
       connected(answer.status < 502);
       if (!lostAt) listen();
@@ -83,7 +83,7 @@
   document.addEventListener("keydown", (event) => {
     if (event.key !== "/" || event.ctrlKey || event.altKey || event.metaKey || event.target.closest("input, select, textarea, .terminal")) return;
     event.preventDefault();
-    find(".find input").focus();
+    find(".find input")?.focus();
   });
 
   // Browsers allow few streams for all tabs together, so hidden ones have none.

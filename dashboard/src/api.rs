@@ -94,6 +94,9 @@ impl InProcessApi {
 
     /// Starts a previously created exec process, and returns the connection to its terminal.
     ///
+    /// This request is the node's own, so `exec` must be the id that the API has just returned to the user: creating the
+    /// process is what checks their role, and that the container is within the project's rule.
+    ///
     /// # Errors
     /// Returns an error if the process cannot be reached.
     pub async fn attach(&self, exec: &str, body: &Value) -> Result<TerminalConnection, ApiError> {

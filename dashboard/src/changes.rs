@@ -5,7 +5,7 @@ use std::time::Duration;
 use hoist_store::WatchWakeup;
 use tokio::sync::watch;
 
-use crate::app::DashboardApp;
+use crate::{access, app::DashboardApp};
 
 /// How long to wait for a control plane, while the machine joins or leaves a cluster.
 const CONTROL_PLANE_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -69,7 +69,13 @@ async fn watch_cluster(app: &DashboardApp) {
     loop {
         if let Some(control) = app.state.member.control() {
             let ((), mut watch) = control.store().watch(|_| ());
+            let mut marked = None;
             loop {
+                let rules = control.access().map(|access| access.meta.version);
+                if std::mem::replace(&mut marked, rules) != rules {
+                    access::mark_members(app).await;
+                }
+
                 match watch.next().await {
                     WatchWakeup::Commits(commits) if commits.iter().all(|commit| commit.events.is_empty()) => {}
                     WatchWakeup::Commits(_) | WatchWakeup::Resync => app.changes.notify(),

@@ -10,6 +10,7 @@ use hoist_api::error::ApiError;
 use hoist_toolbox::{URL_UNRESERVED, percent_encode};
 
 use crate::{
+    access,
     app::DashboardApp,
     session::{BrowserSession, FlashNotice},
 };
@@ -120,7 +121,12 @@ impl DashboardApp {
     /// Puts a page into its frame.
     pub fn page(&self, session: &BrowserSession, page: &PageContent) -> PageResult {
         let entry = |&(path, name): &(&'static str, &'static str)| MenuEntry { path, name, is_here: path == page.menu };
-        let menu = MENU_ITEMS.iter().map(|group| group.iter().map(entry).collect()).collect();
+        // For members, `/` only leads to the projects.
+        let is_shown =
+            |(path, _): &&(&str, &str)| !access::is_member() || *path != "/" && access::is_open_to_members(path);
+        let groups = MENU_ITEMS.iter().map(|group| group.iter().filter(is_shown).map(entry).collect::<Vec<_>>());
+        let menu = groups.filter(|group| !group.is_empty()).collect();
+
         let facts = self.state.facts();
         let frame = FrameTemplate {
             page,

@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{frame, listeners::DashboardEndpoint, pages::enter, session::BrowserSession};
+use crate::{access, frame, listeners::DashboardEndpoint, pages::enter, session::BrowserSession};
 
 /// The name in links. Browsers send cookies to all ports of a name; only the dashboard uses this one, so that other
 /// servers on the loopback address do not get its cookies. All names under `localhost` mean the machine itself.
@@ -39,26 +39,16 @@ const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-tokio::task_local! {
-    static MAY_ACT: bool;
-}
-
-/// Returns whether the user for whom a page is being rendered may change anything. Templates show no button otherwise.
-pub fn may_act() -> bool {
-    MAY_ACT.try_with(|may_act| *may_act).unwrap_or(false)
-}
-
 /// Rejects requests that fail the checks, and adds the session to the others.
 pub async fn guard(With(door): With<DashboardEndpoint>, mut request: Request, next: Next) -> Response {
     let mut response = match check(&door, &request) {
         Ok(session) => {
             door.app.samples.mark_viewed();
-            let may_act = session.as_ref().is_some_and(|session| session.may_act());
-            if let Some(session) = session {
-                request.extensions_mut().insert(session);
+            request.extensions_mut().insert(door.clone());
+            match session {
+                Some(session) => access::admit(&door, session, request, next).await,
+                None => next.run(request).await,
             }
-            request.extensions_mut().insert(door);
-            MAY_ACT.scope(may_act, next.run(request)).await
         }
         Err((StatusCode::UNAUTHORIZED, ..)) if door.is_public => enter::ask("").into_response(),
         Err((status, title, text)) => (status, frame::message_page(title, text)).into_response(),
@@ -81,7 +71,7 @@ fn check(door: &DashboardEndpoint, request: &Request) -> Result<Option<Arc<Brows
         "Unknown address",
         "The dashboard is not available under this host name. Run \"hoist dashboard\" for a link.",
     ))?;
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && !headers.contains_key(header::UPGRADE);
+    let is_read = is_read(request);
     if !is_read && text(headers, &header::ORIGIN) != Some(door.origin(host).as_str()) {
         return Err((
             StatusCode::FORBIDDEN,
@@ -101,6 +91,11 @@ fn check(door: &DashboardEndpoint, request: &Request) -> Result<Option<Arc<Brows
         return Err((StatusCode::FORBIDDEN, "Refused", "Your account has read-only access."));
     }
     Ok(Some(session))
+}
+
+/// Returns whether a request changes nothing.
+pub fn is_read(request: &Request) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD) && !request.headers().contains_key(header::UPGRADE)
 }
 
 /// Returns a header that must not occur twice.

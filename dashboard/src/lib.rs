@@ -5,7 +5,7 @@
 //! one small script keeps them up to date and runs terminals.
 //!
 //! - [`server`]: opens and closes the ports, which are [`listeners`]s. [`session`]: who is signed in; [`users`]: who may do so
-//!   with a password. [`guard`]: what every request must meet.
+//!   with a password. [`guard`]: what every request must meet. [`access`]: rights per project.
 //! - [`pages`]: one file per page. [`data`]: what several pages need to know. [`table`], [`chart`], [`frame`]: the parts
 //!   that pages consist of; their HTML is in `templates/`.
 //! - [`samples`]: the present load. [`changes`], [`live`]: tells open pages that something has changed.
@@ -13,6 +13,7 @@
 //! - [`work`]: changes that take longer than a request. [`terminal`]: terminals, whose screens are kept here.
 #![forbid(unsafe_code)]
 
+mod access;
 mod api;
 mod app;
 mod changes;

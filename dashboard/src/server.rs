@@ -13,7 +13,7 @@ use hoist_api::{
 use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 
 use crate::{
-    DashboardSettings,
+    DashboardSettings, access,
     api::InProcessApi,
     app::{DashboardApp, DashboardState},
     changes::{self, ChangeNotifier},
@@ -219,6 +219,10 @@ impl DashboardControl for DashboardServer {
             let name = user.name.clone();
             self.users.add(user).await?;
             self.sign_out(&name).await;
+
+            if let Some(running) = &*self.running.lock().await {
+                access::mark_members(&running.app).await;
+            }
             Ok(())
         })
     }

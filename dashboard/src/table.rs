@@ -6,8 +6,8 @@ use askama::Template;
 use hoist_proto::clock::Timestamp;
 
 use crate::{
+    access::may_act,
     frame::render,
-    guard::may_act,
     list_query::PageQuery,
     text::{age, count, plain},
 };

@@ -26,6 +26,7 @@ use tokio::{
 };
 
 use crate::{
+    access,
     api::{TerminalConnection, url_encode},
     app::DashboardApp,
     session::BrowserSession,
@@ -134,12 +135,13 @@ impl OpenTerminals {
         });
         lock(&self.0).insert(terminal.id.clone(), terminal.clone());
         let running = terminal.clone();
-        let closed = app.closed.clone();
+        let here = app.clone();
         app.state.tasks.spawn(async move {
             tokio::select! {
                 () = running.carry(stream, typed) => {}
                 () = running.until_forgotten() => {}
-                () = closed.cancelled() => {}
+                () = access::until_revoked(&here, &running.owner) => {}
+                () = here.closed.cancelled() => {}
             }
             running.ended.store(true, Ordering::Release);
             running.drawn.send_modify(|count| *count += 1);
@@ -180,6 +182,11 @@ impl WebTerminal {
 
     fn is_seen(&self) -> bool {
         lock(&self.seen).elapsed() < TERMINAL_IDLE_TIMEOUT
+    }
+
+    /// Returns the project of the container, if a member has opened the terminal.
+    pub fn project(&self) -> Option<String> {
+        self.owner.membership.as_ref()?.project.clone()
     }
 
     pub fn is_ended(&self) -> bool {

@@ -37,6 +37,10 @@ struct StoredUser {
     role: DashboardRole,
     /// The argon2 hash string, including its parameters.
     hash: String,
+    /// Whether the access rules have ever given the user projects. Such a user only has what the rules give, so that
+    /// removing them from the rules does not make them an admin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_member: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -107,7 +111,25 @@ impl DashboardUsers {
         let hashed = blocking(move || hash_of(&user.password)).await;
         let hash =
             hashed.map_err(|error| ApiError::internal(format!("cannot hash the password: {error}")))?.to_string();
-        self.change(|users| drop(users.insert(user.name, StoredUser { role, hash })))
+        self.change(|users| {
+            let is_member = users.get(&user.name).is_some_and(|earlier| earlier.is_member);
+            users.insert(user.name, StoredUser { role, hash, is_member });
+        })
+    }
+
+    /// Returns whether the access rules decide what a user may do. They do for one who has just been removed.
+    pub fn is_member(&self, name: &str) -> bool {
+        self.file().users.get(name).is_none_or(|user| user.is_member)
+    }
+
+    /// Leaves a user's rights to the access rules, until the user is removed.
+    pub fn mark_member(&self, name: &str) {
+        // The mark must count even if the disk is full.
+        let was_member =
+            self.file().users.get_mut(name).is_none_or(|user| std::mem::replace(&mut user.is_member, true));
+        if !was_member && let Err(error) = self.change(|_| {}) {
+            tracing::warn!(name, %error, "cannot save that the access rules name a dashboard user");
+        }
     }
 
     /// Removes a user.
@@ -178,5 +200,24 @@ mod tests {
         assert!(!fs_err::read_to_string(dir.path().join(USERS_FILE)).unwrap().contains("long enough"));
         users.remove("anna").unwrap();
         assert_eq!(DashboardUsers::open(dir.path()).check("anna", "long enough").await, None);
+    }
+
+    #[tokio::test]
+    async fn member_mark_survives_a_restart_and_a_new_password_but_not_removal() {
+        let dir = tempfile::tempdir().unwrap();
+        let anna =
+            || dashboard::DashboardUser { name: "anna".into(), role: "act".into(), password: "long enough".into() };
+        let users = DashboardUsers::open(dir.path());
+        users.add(anna()).await.unwrap();
+        assert!(!users.is_member("anna"));
+        users.mark_member("anna");
+
+        let users = DashboardUsers::open(dir.path());
+        users.add(anna()).await.unwrap();
+        assert!(users.is_member("anna"));
+
+        users.remove("anna").unwrap();
+        users.add(anna()).await.unwrap();
+        assert!(!users.is_member("anna"));
     }
 }

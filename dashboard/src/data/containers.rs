@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use hoist_api::access::project_of_container;
 use hoist_api::dto::container::ContainerListEntry;
 use hoist_api::translate::inspect;
 use hoist_engine::{Container, ContainerRunState, ContainerStatus, HealthStatus};
@@ -12,10 +13,11 @@ use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label,
-    spec::{HealthState, Protocol, Task, TaskState},
+    spec::{HealthState, ProjectRole, Protocol, Task, TaskState},
 };
 
 use crate::{
+    access::{self, visible_error},
     app::DashboardApp,
     contact::confirmed,
     samples::UsageSample,
@@ -143,7 +145,7 @@ pub fn image(name: &str) -> TableCell {
     }
 }
 
-/// Returns all containers, by name.
+/// Returns all containers that the user may view, by name.
 pub async fn all(app: &DashboardApp) -> Vec<ContainerRow> {
     let containers = app.containers().await;
     let now = app.state.now();
@@ -188,7 +190,18 @@ pub async fn all(app: &DashboardApp) -> Vec<ContainerRow> {
         (one.tone, one.state) = (StatusTone::Bad, "failing".into());
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
-    all
+    if access::is_member() { of_member(app, all).await } else { all }
+}
+
+async fn of_member(app: &DashboardApp, all: Vec<ContainerRow>) -> Vec<ContainerRow> {
+    let mut shown = Vec::new();
+    for one in all.into_iter().filter(|one| !one.is_job && access::may(ProjectRole::View, &one.project)) {
+        // A container that an admin has started by hand has the project's label too, if its image was built for that.
+        if !one.task.is_empty() || project_of_container(&app.state, &one.id).await.is_some() {
+            shown.push(one);
+        }
+    }
+    shown
 }
 
 /// Like [`all`], with the containers on other nodes that belong to no service. These have no page here.
@@ -393,7 +406,7 @@ pub fn remote_task_row(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Times
         _ if restarts => format!("restarted {}", times(task.status.restart_count as usize)),
         // The state already shows this error.
         (Some(error), _) if *error == state => ended(),
-        (Some(error), _) => plain(error),
+        (Some(error), _) => plain(&visible_error(error)),
         (None, Some(since)) if task.status.state == TaskState::Running => format!("Up {}", age(since, now)),
         _ if tone == StatusTone::Bad => ended(),
         _ => task.status.message.to_string(),
@@ -404,6 +417,7 @@ pub fn remote_task_row(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Times
         name: short_name(&task.name, task.id.as_str()).to_owned(),
         path: match container {
             Some(id) => format!("/containers/{}", &id[..id.len().min(12)]),
+            None if access::is_member() => format!("/services/{}", task.service),
             None => format!("/tasks/{}", task.id),
         },
         tone,

@@ -6,7 +6,7 @@ use hoist_api::error::ApiError;
 use hoist_proto::spec::{ComposeOrigin, ProjectFiles, ProjectFilesOrigin, SecretText, Service};
 use hoist_store::RecordIndex;
 
-use crate::app::DashboardApp;
+use crate::{access, app::DashboardApp};
 
 /// The directory of a project that was created in the dashboard is below this one, which exists on no machine.
 const VIRTUAL_DIRECTORY: &str = "/hoist-dashboard";
@@ -38,13 +38,13 @@ impl ProjectSource {
         Self { directory, files, stored: Some(Box::new(stored)), ..Self::default() }
     }
 
-    /// Returns the stored files if they count, and not those on this machine's disk.
+    /// Returns the stored files if they count, and not those on this machine's disk. For members they always do.
     pub fn stored_in_use(&self) -> Option<&ProjectFiles> {
         let is_on_disk = |stored: &ProjectFiles| {
             let mut files = stored.compose_files.iter().chain(&self.files);
             stored.origin != ProjectFilesOrigin::Editor && files.all(|file| Path::new(file).is_file())
         };
-        self.stored.as_deref().filter(|stored| !is_on_disk(stored))
+        self.stored.as_deref().filter(|stored| access::is_member() || !is_on_disk(stored))
     }
 
     pub fn origins(&self) -> impl Iterator<Item = &ComposeOrigin> {
@@ -81,8 +81,20 @@ impl DashboardApp {
         (!source.files.is_empty() || source.stored.is_some()).then_some(source)
     }
 
+    /// Returns the files that the user may read and deploy.
     pub fn known_origin(&self, project: &str) -> Result<ProjectSource, ApiError> {
-        self.origin(project).ok_or_else(|| ApiError::not_found(format!("the files of project {project} are not known")))
+        let origin = self.origin(project);
+        let origin =
+            origin.ok_or_else(|| ApiError::not_found(format!("the files of project {project} are not known")))?;
+
+        // The paths come from a client, and the daemon could read and write any file.
+        if access::is_member() && origin.stored.is_none() {
+            return Err(ApiError::conflict(format!(
+                "no files are stored with project {project}, and only admins can use those on this machine: run \"hoist up\" \
+                 where the project's files are"
+            )));
+        }
+        Ok(origin)
     }
 
     /// Returns a project's services, by name.

@@ -10,6 +10,7 @@ use hoist_proto::spec::{Service, ServiceLifecycle, Task, TaskState, UpdateState}
 
 use super::containers::{image, task_state};
 use crate::{
+    access::{only_views, visible_error},
     app::DashboardApp,
     contact::{self, confirmed},
     table::{StatusTone, TableCell, TableColumn, TableRow, column},
@@ -87,17 +88,19 @@ pub fn nodes(tasks: &[Arc<Task>]) -> impl Iterator<Item = &NodeId> {
 pub fn state(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> (StatusTone, String, String) {
     let (tone, word, why) = recorded_state(service, tasks, now);
     let (tone, word) = confirmed(nodes(tasks), (tone, word));
-    (tone, word, why)
+    (tone, word, visible_error(&why))
 }
 
 fn recorded_state(service: &Service, tasks: &[Arc<Task>], now: Timestamp) -> (StatusTone, String, String) {
+    // The message of an update quotes the errors of its tasks.
+    let of_update = |message: &str| if only_views() { String::new() } else { message.to_owned() };
     if let Some((word, why)) = failed_update(service) {
-        return (StatusTone::Bad, word.into(), why);
+        return (StatusTone::Bad, word.into(), of_update(&why));
     }
     let plain = |tone, word: &str| (tone, word.to_owned(), String::new());
     match service.update.as_ref().map(|update| (update.state, &update.message)) {
-        Some((UpdateState::Updating, why)) => return (StatusTone::Busy, "updating".into(), why.clone()),
-        Some((UpdateState::RollbackStarted, why)) => return (StatusTone::Busy, "rolling back".into(), why.clone()),
+        Some((UpdateState::Updating, why)) => return (StatusTone::Busy, "updating".into(), of_update(why)),
+        Some((UpdateState::RollbackStarted, why)) => return (StatusTone::Busy, "rolling back".into(), of_update(why)),
         _ => {}
     }
     match service.spec.lifecycle {

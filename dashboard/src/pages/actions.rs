@@ -10,6 +10,7 @@ use axum::{
 use hoist_api::{dto::container::ContainerInspectResponse, error::ApiError};
 
 use crate::{
+    access,
     api::url_encode,
     app::DashboardApp,
     confirm::ReturnPath,
@@ -53,5 +54,6 @@ pub async fn container(
     let (api, peer) = (app.clone(), session.peer.clone());
     app.change(&session, words, async move { api.api.call(peer, method, &path, None).await.map(drop) }).await;
     // A removed container no longer has a page.
-    redirect_to(if *verb == "remove" { "/containers" } else { &back })
+    let list = if access::is_member() { "/projects" } else { "/containers" };
+    redirect_to(if *verb == "remove" { list } else { &back })
 }

@@ -19,6 +19,7 @@ use hoist_proto::{clock::Timestamp, label};
 
 use super::logs::LogLineView as LogLine;
 use crate::{
+    access::{self, visible_error},
     api::url_encode,
     app::DashboardApp,
     data::{containers, usage_charts},
@@ -211,7 +212,7 @@ async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'stat
     let task = label(label::TASK);
     let mut trouble = Vec::new();
     if !found.state.error.is_empty() {
-        trouble.push(plain(&found.state.error));
+        trouble.push(plain(&visible_error(&found.state.error)));
     }
     if found.state.oom_killed {
         trouble.push("It was killed because it ran out of memory.".to_owned());
@@ -219,13 +220,18 @@ async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'stat
     if let Some(check) =
         found.state.health.as_ref().filter(|health| health.status == "unhealthy" && health.failing_streak > 0)
     {
-        let output = check.log.last().map(|result| plain(result.output.trim_end())).unwrap_or_default();
+        let output = check
+            .log
+            .last()
+            .filter(|_| !access::only_views())
+            .map(|result| plain(result.output.trim_end()))
+            .unwrap_or_default();
         trouble.push(format!("Its health check has failed {} times in a row. {output}", check.failing_streak));
     }
     // Without a cluster there is no placement to explain.
     let has_nodes = app.state.member.is_active();
     let status = app.state.member.control().filter(|_| !task.is_empty()).and_then(|control| control.task(&task).ok());
-    trouble.extend(status.and_then(|task| task.status.error.as_deref().map(plain)));
+    trouble.extend(status.and_then(|task| task.status.error.as_deref().map(|error| plain(&visible_error(error)))));
     trouble.dedup();
     let button = |text, verb: &str| ActionButton { text, to: name.clone(), path: format!("{path}/{verb}") };
     let buttons = match (found.state.running, found.state.paused) {
@@ -246,7 +252,7 @@ async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'stat
         project: label(label::PROJECT),
         is_free: task.is_empty(),
         name: containers::short_name(&name, &task).to_owned(),
-        task: if has_nodes { task } else { String::new() },
+        task: if has_nodes && !access::is_member() { task } else { String::new() },
         trouble,
         buttons,
         is_up: found.state.running && !found.state.paused && !found.state.restarting,

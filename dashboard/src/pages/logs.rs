@@ -1,15 +1,18 @@
 //! `GET /logs`: finds lines in the logs of all containers, removed ones too. Without a text, it shows the newest lines
 //! that the other parameters select.
 
+mod of_projects;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::log::{LogSearchMatch, LogSearchResponse};
 use hoist_proto::{clock::Timestamp, id::ContainerId};
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 
 use crate::{
+    access,
     api::url_encode,
     app::DashboardApp,
     data::containers::{self, ContainerRow},
@@ -81,10 +84,17 @@ impl LogLineView {
 }
 
 /// Returns the pattern that the engine searched with: it is case-sensitive only if it contains capital letters.
+fn expression(words: &str, is_regex: bool) -> String {
+    if is_regex {
+        return words.to_owned();
+    }
+
+    let flags = if words.chars().any(char::is_uppercase) { "" } else { "(?i)" };
+    format!("{flags}{}", regex::escape(words))
+}
+
 fn pattern(words: &str, is_regex: bool) -> Option<Regex> {
-    let any_case = !is_regex && !words.chars().any(char::is_uppercase);
-    let pattern = if is_regex { words.to_owned() } else { regex::escape(words) };
-    RegexBuilder::new(&pattern).case_insensitive(any_case).build().ok()
+    Regex::new(&expression(words, is_regex)).ok()
 }
 
 /// Returns the part of a long line around its first match.
@@ -233,12 +243,17 @@ pub async fn show(
     let is_search = !words.is_empty();
     let is_regex = !query.text("regex").is_empty();
 
-    let kind = if is_search && !is_regex { "text" } else { "regex" };
     let limit = query.number("limit").unwrap_or(DEFAULT_RESULT_LINES);
-    let wanted = url_encode(if is_search { words } else { "^" });
-    let filters = FILTERS.map(|key| format!("&{key}={}", url_encode(query.text(key)))).concat();
-    let path = format!("/hoist/v1/logs?nodes=all&limit={limit}&{kind}={wanted}{filters}");
-    let answer = app.api.get::<LogSearchResponse>(session.peer.clone(), &path).await;
+    let answer = if access::is_member() {
+        let pattern = if is_search { expression(words, is_regex) } else { String::new() };
+        of_projects::search(&app, &session, &query, &pattern, limit.clamp(1, MAX_RESULT_LINES)).await
+    } else {
+        let kind = if is_search && !is_regex { "text" } else { "regex" };
+        let wanted = url_encode(if is_search { words } else { "^" });
+        let filters = FILTERS.map(|key| format!("&{key}={}", url_encode(query.text(key)))).concat();
+        let path = format!("/hoist/v1/logs?nodes=all&limit={limit}&{kind}={wanted}{filters}");
+        app.api.get::<LogSearchResponse>(session.peer.clone(), &path).await
+    };
 
     let said = answer.as_ref().map(|found| summary(found, is_search)).unwrap_or_default();
     let problem = answer.as_ref().err().map(|error| error.message.clone()).unwrap_or_default();

@@ -8,6 +8,7 @@ use hoist_api::{dto::problem::ProblemReport, problems};
 use hoist_proto::spec::{JobState, NodeState};
 
 use crate::{
+    access,
     app::DashboardApp,
     contact,
     data::{
@@ -15,7 +16,7 @@ use crate::{
         containers::{self, ContainerRow},
         usage_charts,
     },
-    frame::{PageContent, PageResult, render},
+    frame::{PageContent, PageResult, redirect_to, render},
     list_query::PageQuery,
     session::BrowserSession,
     text::{bytes, plain},
@@ -79,6 +80,10 @@ pub async fn show(
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {
+    if access::is_member() {
+        return redirect_to("/projects");
+    }
+
     app.refresh_image_updates();
     let report = problems::report(&app.state).await;
     let containers = containers::all(&app).await;

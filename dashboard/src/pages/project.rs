@@ -15,6 +15,7 @@ use hoist_toolbox::json;
 
 use super::containers::FilteredListPage;
 use crate::{
+    access,
     api::url_encode,
     app::DashboardApp,
     confirm::{self, plan::Confirmation},
@@ -79,7 +80,10 @@ pub async fn show(
     Path(name): Path<String>,
     wish: PageQuery,
 ) -> PageResult {
-    let work = app.works.of(&name);
+    let mut work = app.works.of(&name);
+    // Warnings and errors quote the files.
+    work.iter_mut().filter(|_| access::only_views()).for_each(|work| work.lines.clear());
+
     let services: Vec<_> = services::all(&app)
         .into_iter()
         .filter(|(service, _)| service.spec.compose.as_ref().is_some_and(|origin| origin.project == name))
@@ -206,6 +210,7 @@ pub async fn history(
             true => TableCell::link("Files", format!("/projects/{project}/files?revision={number}")),
             false => TableCell::default(),
         };
+        let changes = if access::only_views() { &revision.changes } else { revision.most_detailed_changes() };
         let has_worked = matches!(revision.outcome, None | Some(RevisionOutcome::Worked));
         let cause = match &revision.commit {
             Some(commit) => format!("{}, commit {commit}", revision.cause),
@@ -216,7 +221,7 @@ pub async fn history(
             cells: vec![
                 number.to_string().into(),
                 outcome_cell(revision),
-                TableCell::from(revision.most_detailed_changes().join(", ")).below(cause),
+                TableCell::from(changes.join(", ")).below(cause),
                 TableCell::ago(revision.created, now).titled(exact(revision.created)).below(author),
                 TableCell::link("Log", format!("/logs?project={project}&revision={number}")),
                 files,
@@ -248,7 +253,8 @@ fn outcome_cell(revision: &RevisionSummary) -> TableCell {
         RevisionOutcome::NotStarted | RevisionOutcome::Replaced => StatusTone::Idle,
     };
 
-    TableCell::state(tone, outcome.to_string()).below(revision.reason.clone().unwrap_or_default())
+    TableCell::state(tone, outcome.to_string())
+        .below(access::visible_error(revision.reason.as_deref().unwrap_or_default()))
 }
 
 #[derive(Template)]

@@ -11,11 +11,11 @@ use askama::Template;
 use axum::{
     Extension,
     extract::{Path, State as With},
-    http::StatusCode,
+    http::{Method, StatusCode},
 };
-use hoist_api::error::ApiError;
+use hoist_api::{access::record_refusal, error::ApiError};
 use hoist_compose::{DiskFiles, FileAccess};
-use hoist_proto::spec::{ProjectFiles, SecretText};
+use hoist_proto::spec::{ProjectFiles, ProjectRole, SecretText};
 use hoist_toolbox::{blocking, hex};
 use sha2::{Digest, Sha256};
 
@@ -291,10 +291,14 @@ pub async fn create(
     let origin = ProjectSource::empty(&url_encode(name));
     let mut page = EditorPage::open(EditorMode::Create, name.to_owned(), &origin).await?;
 
+    let rights = session.membership.as_ref().map(|membership| &membership.rights);
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     if !name.starts_with(is_plain) || !name.chars().all(|c| is_plain(c) || c == '-' || c == '_') {
         page.problem =
             format!("invalid name {name:?}: expected lower-case letters and digits, with - or _ between them");
+    } else if let Some(rights) = rights.filter(|rights| !rights.may(ProjectRole::Deploy, name)) {
+        page.problem = rights.refusal(ProjectRole::Deploy, name);
+        record_refusal(&app.state, &session.peer, &Method::POST, "/new-project", &page.problem);
     } else if !app.services_of(name).is_empty() || app.containers().await.iter().any(|one| one.project == name) {
         page.problem = format!("project {name} exists already: choose another name, or edit that project's files");
     } else if form.text("text0").is_empty() {

@@ -7,8 +7,10 @@ use std::{
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
+use hoist_proto::spec::ProjectRole;
 
 use crate::{
+    access,
     app::DashboardApp,
     contact::confirmed,
     data::services,
@@ -39,7 +41,10 @@ pub async fn show(
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
-    let projects = app.state.control()?.projects();
+    let is_shown = |project: &str| access::may(ProjectRole::View, project);
+    let mut projects = app.state.control()?.projects();
+    projects.retain(|project| is_shown(&project.name));
+
     let known: BTreeSet<&str> = projects.iter().map(|project| project.name.as_str()).collect();
     let name = |name: &str| TableCell::link(name, format!("/projects/{name}"));
 
@@ -73,13 +78,18 @@ pub async fn show(
             buttons: Vec::new(),
         });
     }
-    for gone in app.works.projects().iter().filter(|project| !known.contains(project.as_str())) {
+    for gone in app.works.projects().iter().filter(|project| is_shown(project) && !known.contains(project.as_str())) {
         let files = app.works.of(gone).map(|work| work.origin.describe()).unwrap_or_default();
         let up = ActionButton { text: "Up", to: gone.clone(), path: format!("/projects/{gone}/up") };
         let cells = vec![TableCell::state(StatusTone::Idle, "down"), name(gone), TableCell::default(), files.into()];
-        rows.push(TableRow { cells, buttons: vec![up] });
+        rows.push(TableRow { cells, buttons: Vec::from_iter(access::may(ProjectRole::Deploy, gone).then_some(up)) });
     }
-    let empty = "There are no projects. \"hoist up\" starts the compose file in the current directory.";
+
+    let empty = if access::is_member() {
+        "There are no projects that you may view. An admin can add you to one in the access rules."
+    } else {
+        "There are no projects. \"hoist up\" starts the compose file in the current directory."
+    };
     let table = DataTable { noun: "project", columns: PROJECT_COLUMNS, rows, empty }.show(&wish);
     let body = render(&ProjectsPage { table });
     app.page(&session, &PageContent { title: "Projects".into(), menu: "/projects", body, ..PageContent::default() })

@@ -11,6 +11,7 @@ use hoist_proto::spec::{Task, TaskExplanation};
 
 use super::containers::FilteredListPage;
 use crate::{
+    access::visible_error,
     app::DashboardApp,
     data::{
         containers::{image, node_names, remote_task_row, task_state},
@@ -50,7 +51,7 @@ pub fn rows(app: &DashboardApp, tasks: &[Arc<Task>]) -> Vec<TableRow> {
     let row = |task: &Arc<Task>| {
         let one = remote_task_row(task, &nodes, now);
         let (tone, state) = task_state(task);
-        let why = plain(task.status.error.as_deref().unwrap_or(task.status.message.as_str()));
+        let why = plain(&visible_error(task.status.error.as_deref().unwrap_or(task.status.message.as_str())));
         let why = if why == state { String::new() } else { why };
         TableRow {
             cells: vec![

@@ -15,7 +15,7 @@ const RULES: &str = "projects:
 
 const SHOP_YAML: &str = "name: shop
 services:
-  till:
+  cashier:
     image: busybox
     command: sh -c 'echo sold-one; exec sleep 1000' secret-value
     environment: {KEY: secret-value-1}
@@ -114,11 +114,11 @@ fn field(page: &str, name: &str) -> String {
 }
 
 /// Returns the paths of all routes that need a session, for the objects of `shop` by name, id and id prefix.
-fn paths_into_shop(host: &TestHost) -> Vec<String> {
-    let container = shell(host, "hoist inspect -f '{{.Id}}' shop-till-1");
-    let service = shell(host, "hoist service inspect -f '{{.ID}}' shop_till");
-    let containers = ["shop-till-1", container.trim(), &container[..6]];
-    let services = ["shop_till", service.trim(), &service[..6]];
+fn paths_into_shop(viewer: &User<'_>) -> Vec<String> {
+    let container = shell(viewer.host, "hoist inspect -f '{{.Id}}' shop-cashier-1");
+    let service = text_after(&viewer.get("/projects/shop"), "href=\"/services/");
+    let containers = ["shop-cashier-1", container.trim(), &container[..6]];
+    let services = ["shop_cashier", &service, &service[..6]];
     let verbs = ["up", "down", "stop", "remove", "restart", "scale", "rollback?revision=1"];
 
     let calls = include_str!("../../../dashboard/src/routes.rs").split(".route(").skip(1);
@@ -148,7 +148,7 @@ fn paths_into_shop(host: &TestHost) -> Vec<String> {
 }
 
 fn shop_state(host: &TestHost) -> String {
-    shell(host, "hoist inspect -f '{{.Id}} {{.State.Status}} {{.State.StartedAt}}' shop-till-1")
+    shell(host, "hoist inspect -f '{{.Id}} {{.State.Status}} {{.State.StartedAt}}' shop-cashier-1")
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn no_route_shows_or_changes_more_than_the_role_allows() {
     let before = shop_state(&host);
     assert!(wait_until(|| vera.get("/logs?q=SOLD|sold&regex=1").contains("-one")), "{}", vera.get("/logs"));
 
-    for path in paths_into_shop(&host) {
+    for path in paths_into_shop(&vera) {
         for viewer in [&vera, &lou] {
             let page = viewer.get(&path);
             let main = page.split_once("<main").map_or("", |(_, main)| main);
@@ -169,7 +169,7 @@ fn no_route_shows_or_changes_more_than_the_role_allows() {
         // The answer may repeat the name that was asked for.
         let page = bert.get(&path);
         let rest = page.replace(path.split('/').nth(2).unwrap_or("/"), "");
-        assert!(![SECRET, "shop", "till", "sold-one"].iter().any(|text| rest.contains(text)), "{path}: {page}");
+        assert!(![SECRET, "shop", "cashier", "sold-one"].iter().any(|text| rest.contains(text)), "{path}: {page}");
         assert!(!path[1..].contains('/') || matches!(status(&page), 403 | 404), "{path}: {page}");
 
         for user in [&vera, &bert] {
@@ -183,23 +183,26 @@ fn no_route_shows_or_changes_more_than_the_role_allows() {
     for page in ["", "/data", "/history", "/logs"].map(|page| format!("/projects/shop{page}")) {
         assert_eq!(status(&vera.get(&page)), 200, "{page}");
     }
-    for page in
-        ["/containers/shop-till-1", "/containers/shop-till-1/log.txt", "/services/shop_till/logs", "/logs?q=one"]
-    {
+    for page in [
+        "/containers/shop-cashier-1",
+        "/containers/shop-cashier-1/log.txt",
+        "/services/shop_cashier/logs",
+        "/logs?q=one",
+    ] {
         assert!(vera.get(page).contains("sold-"), "{page}: {}", vera.get(page));
     }
     assert!(vera.get("/timeline").contains("project shop"));
     assert_eq!(status(&vera.get("/nodes")), 403);
 
-    for page in ["/logs?project=shop", "/logs?container=shop-till-1", "/timeline?project=shop"] {
+    for page in ["/logs?project=shop", "/logs?container=shop-cashier-1", "/timeline?project=shop"] {
         assert!(!bert.get(page).contains("sold-one") && !bert.get(page).contains("<b>project shop"), "{page}");
     }
     let body = |path: &str, name: &str| bert.get(path).split_once("\r\n\r\n").unwrap().1.replace(name, "");
-    assert_eq!(body("/containers/shop-till-1", "shop-till-1"), body("/containers/nothing", "nothing"));
-    assert_eq!(body("/services/shop_till", "shop_till"), body("/services/nothing", "nothing"));
+    assert_eq!(body("/containers/shop-cashier-1", "shop-cashier-1"), body("/containers/nothing", "nothing"));
+    assert_eq!(body("/services/shop_cashier", "shop_cashier"), body("/services/nothing", "nothing"));
 
-    let timeline = host.hoist(&["timeline"]).ok() + &host.hoist(&["audit", "--user", "vera"]).ok();
-    assert!(timeline.contains("GET /nodes"), "{timeline}");
+    let audit = host.hoist(&["audit", "--user", "vera"]).ok();
+    assert!(audit.contains("GET /nodes"), "{audit}");
 }
 
 #[test]
@@ -232,7 +235,7 @@ fn editor_deploys_within_the_rule_and_leaves_the_disk_alone() {
     let edited = SHOP_YAML.replace("secret-value-1", "edited");
     let digest = field(&dora.edit(editor, &edited, &[]), "deploy");
     assert_eq!(status(&dora.edit(editor, &edited, &[("deploy", &digest)])), 303);
-    assert!(wait_until(|| dora.get("/containers/shop-till-1/settings").contains("edited")));
+    assert!(wait_until(|| dora.get("/containers/shop-cashier-1/settings").contains("edited")));
     assert_eq!(std::fs::read_to_string(file).unwrap(), on_disk);
 
     let create = |name: &str| bert.edit("/new-project", BLOG_YAML, &[("name", name)]);
@@ -254,18 +257,26 @@ fn user_removed_from_the_rules_loses_streams_and_does_not_become_an_admin() {
     let mut host = host_with_users(&[("dora", "act"), ("bert", "act"), ("olga", "act")]);
     let [dora, olga] = ["dora", "olga"].map(|name| User::sign_in(&host, name));
     assert_eq!(status(&olga.get("/nodes")), 200, "the rules do not name her");
-    assert!(olga.get("/containers/shop-till-1/settings").contains(SECRET));
+    assert!(olga.get("/containers/shop-cashier-1/settings").contains(SECRET));
 
-    let terminal = text_after(&dora.post("/containers/shop-till-1/terminal", &[]), "location: ");
-    assert_eq!(status(&dora.get(&terminal)), 200);
+    let terminal = text_after(&dora.post("/containers/shop-cashier-1/terminal", &[]), "location: ");
+    let socket = text_after(&dora.get(&terminal), "data-socket=\"");
+    let upgrade = format!(
+        "-H 'Origin: {ORIGIN}' -H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Version: 13' \
+         -H 'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA=='"
+    );
 
-    let reads = format!("curl -skN -b dora -D headers -o /dev/null {ORIGIN}/live; echo $? >ended");
-    host.other("sh", &["-c", &format!("({reads}) >/dev/null 2>&1 &")]).ok();
     let read = |name: &str| std::fs::read_to_string(host.path().join(name)).unwrap_or_default();
-    assert!(wait_until(|| read("headers").contains("text/event-stream")));
+    for (name, path, headers, status) in [("live", "/live", "", " 200 "), ("socket", &socket, &upgrade, " 101 ")] {
+        let reads = format!("curl -skN -b dora -D {name}.head {headers} '{ORIGIN}{path}'; echo yes >{name}.ended");
+        host.other("sh", &["-c", &format!("({reads}) >/dev/null 2>&1 &")]).ok();
+        assert!(wait_until(|| read(&format!("{name}.head")).contains(status)), "{name}");
+    }
+    let ended = || read("live.ended") + &read("socket.ended");
+    assert_eq!(ended(), "");
 
     set_rules(&host, "projects: {shop: {view: [vera]}}\n");
-    assert!(wait_until(|| read("ended") == "0\n"));
+    assert!(wait_until(|| ended() == "yes\nyes\n"));
     assert_eq!(status(&dora.get(&terminal)), 404);
     assert_eq!(status(&dora.get("/projects/shop")), 404);
     assert!(dora.get("/projects").contains("no projects that you may view"));
