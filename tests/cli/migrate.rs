@@ -1,7 +1,5 @@
 //! `hoist migrate` and the warnings of `up`, beside a real dockerd.
 
-pub mod dockerd;
-
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -10,8 +8,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use self::dockerd::Dockerd;
-use crate::support::{HOIST, TestHost, run, wait_until};
+use crate::support::{HOIST, TestHost, dockerd::Dockerd, run, wait_until};
 
 const CREATE_FILES: &str = r#"
 import os, socket, stat, struct, sys

@@ -10,15 +10,13 @@ use std::{
     process::Command,
 };
 
-use crate::{
-    migrate::dockerd::Dockerd,
-    support::{
-        HOIST, TestHost, busybox_tar,
-        machines::{ADMIN, TestMachines},
-        run,
-        site::TestSite,
-        wait_until,
-    },
+use crate::support::{
+    HOIST, TestHost, busybox_tar,
+    dockerd::Dockerd,
+    machines::{ADMIN, TestMachines},
+    run,
+    site::TestSite,
+    wait_until,
 };
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -50,6 +48,11 @@ fn the_tutorial_of_three_machines_works() {
 #[test]
 fn the_tutorial_of_https_works() {
     follow(&TestHost::new(), &read("docs/tutorials/https.md"));
+}
+
+#[test]
+fn the_tutorial_of_deploying_from_ci_works() {
+    follow(&TestHost::new(), &read("docs/tutorials/deploying-from-ci.md"));
 }
 
 #[test]

@@ -130,7 +130,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-automation", &["hoist-api", "hoist-link", "hoist-proto", "hoist-manager", "hoist-store", "hoist-image"]),
     ("hoist-args", &["hoist-proto"]),
     // The command line knows the API's types, but not the server.
-    ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-oci"]),
+    ("hoist-cli-base", &["hoist-args", "hoist-docker", "hoist-proto", "hoist-template", "hoist-oci", "hoist-link"]),
     ("hoist-ssh", &["hoist-cli-base", "hoist-docker", "hoist-proto"]),
     (
         "hoist-cli-engine",
@@ -160,6 +160,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
         "hoist-cli",
         &[
             "hoist-cli-fleet",
+            "hoist-link",
             "hoist-code",
             "hoist-args",
             "hoist-cli-base",

@@ -4,6 +4,7 @@
 
 pub mod cluster;
 pub mod disk;
+pub mod dockerd;
 pub mod lab;
 pub mod lab_registry;
 pub mod logs;

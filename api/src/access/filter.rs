@@ -163,7 +163,7 @@ impl Viewer {
             Filter::Revisions => {}
             Filter::Routes => retain(answer, |route| self.may_view_service(&route["service"])),
             Filter::AccessLog => {
-                return answer["warning"].is_string() || self.may_view_service(&answer["request"]["entry"]["service"]);
+                return answer["warning"].is_string() || self.may_view_service(&answer["request"]["service"]);
             }
         }
         true
@@ -289,13 +289,10 @@ mod tests {
 
     #[test]
     fn only_listed_fields_stay() {
-        let labels = json!({"com.docker.compose.project": "shop", "password": "x"});
+        let labels = json!({label::PROJECT: "shop", "password": "x"});
         let mut value = json!([{"Id": 1, "New": 2, "Config": {"Env": ["A=b"], "Tty": true, "Labels": labels}}]);
         keep(&mut value, "Id Config/Tty Config/Labels/LABELS");
 
-        assert_eq!(
-            value,
-            json!([{"Id": 1, "Config": {"Tty": true, "Labels": {"com.docker.compose.project": "shop"}}}])
-        );
+        assert_eq!(value, json!([{"Id": 1, "Config": {"Tty": true, "Labels": {label::PROJECT: "shop"}}}]));
     }
 }

@@ -23,6 +23,7 @@ use crate::{
     ApiState,
     error::ApiError,
     hoist::node_call::{call_node, is_own},
+    proxy::fetch::NODE_REQUEST_TIMEOUT,
 };
 
 /// Returns whether a node has a shelf, and can be asked.
@@ -43,8 +44,20 @@ pub(super) fn sources(control: &ControlApi, ids: &BTreeSet<NodeId>) -> Vec<Node>
         .store()
         .view(|tables| ids.iter().filter_map(|id| tables.nodes().get(id)).map(|node| Node::clone(node)).collect());
     nodes.retain(|node| node.status.state != NodeState::Down);
-    nodes.sort_by_key(|node| node.status.late);
+    nodes.sort_by_key(|node| (node.status.state != NodeState::Ready, node.status.late));
     nodes
+}
+
+/// Returns a node as it is once it has registered. After an election, no node counts as ready for a moment.
+pub(super) async fn once_registered(state: &ApiState, node: &Node) -> Node {
+    let Some(control) = state.member.control().filter(|_| node.status.state == NodeState::Unknown) else {
+        return node.clone();
+    };
+
+    let registered = control.store().wait_for(|tables| {
+        tables.nodes().get(&node.id).filter(|now| now.status.state != NodeState::Unknown).map(|now| Node::clone(now))
+    });
+    tokio::time::timeout(NODE_REQUEST_TIMEOUT, registered).await.unwrap_or_else(|_| node.clone())
 }
 
 pub(super) fn other_managers(state: &ApiState, control: &ControlApi) -> Vec<Node> {
@@ -105,6 +118,7 @@ impl<'a> Copying<'a> {
         let mut failures = Vec::new();
 
         for node in candidates {
+            let node = once_registered(self.state, &node).await;
             match self.copy_to(&node).await {
                 Ok(()) => drop(keepers.insert(node.id)),
                 Err(why) => {

@@ -16,6 +16,7 @@ use hoist_toolbox::blocking;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    copies::once_registered,
     path::parse_digest,
     shelf::{BlobPlace, Survey, UPLOAD_LIFETIME},
 };
@@ -131,6 +132,7 @@ pub(super) async fn read_blob(
 
     let path = format!("{PATH}/{digest}?start={start}&length={length}");
     for node in nodes.iter().filter(|node| !is_own(state, node)) {
+        let node = &once_registered(state, node).await;
         match tokio::time::timeout(NODE_REQUEST_TIMEOUT, fetch::open(state, node, &path))
             .await
             .unwrap_or(Err(NodeRequestError::Timeout))

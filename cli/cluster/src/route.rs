@@ -48,7 +48,8 @@ pub async fn run(cx: &Context, command: RouteCommand) -> CommandResult {
 
 async fn ls(cx: &Context, args: &RouteLsArgs) -> CommandResult {
     let routes: Vec<RouteSummary> = cx.client.get("/hoist/v1/routes").read().await?;
-    let mut unlisted = hosts_in_maintenance(cx).await?;
+    let mut unlisted =
+        if cx.client.is_limited_to_projects().await { Vec::new() } else { hosts_in_maintenance(cx).await? };
     unlisted.retain(|host| routes.iter().all(|route| route.host != *host));
 
     let row = |route: RouteSummary| {

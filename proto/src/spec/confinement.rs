@@ -71,6 +71,11 @@ impl Confinement {
         ))
     }
 
+    /// Refuses what the compose file has to say in another way.
+    pub fn needs_change(&self, what: &str, change: &str) -> NotAllowed {
+        NotAllowed(format!("{what} is not allowed by projects.{} of the access rules: {change}", self.entry))
+    }
+
     /// Returns the name under which this project's own image is stored.
     pub fn own_image(&self, name: &str) -> String {
         project_image_name(&self.project, name)

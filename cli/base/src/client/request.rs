@@ -5,6 +5,7 @@ use std::{io, sync::PoisonError, time::Duration};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use hoist_docker::{InvalidRequest, dto::system::SystemInfoResponse, parse_response};
+use hoist_proto::spec::AccessSummary;
 use hoist_toolbox::json;
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -236,5 +237,12 @@ impl Client {
     #[hoist_toolbox::boxed]
     pub async fn info(&self) -> Result<SystemInfoResponse, ClientError> {
         self.get("/info").answer().await
+    }
+
+    /// Returns whether the user only has roles in projects. A command then leaves out the extras that need an admin, each of
+    /// which would be a refusal in the audit log.
+    #[hoist_toolbox::boxed]
+    pub async fn is_limited_to_projects(&self) -> bool {
+        self.get("/hoist/v1/access").read::<AccessSummary>().await.is_ok_and(|summary| !summary.rights.is_admin)
     }
 }

@@ -33,8 +33,8 @@ async fn until_leader_is_lost(cx: &Context) {
     while failed_checks < MAX_FAILED_CHECKS {
         tokio::time::sleep(CHECK_INTERVAL).await;
 
-        // A standalone machine refuses this request.
-        let response = client.get("/swarm").send().await;
+        // Any request for the leader would do, but users who are no admins may make this one.
+        let response = client.get("/hoist/v1/projects").send().await;
         let is_stale = response.is_ok_and(|response| response.headers().contains_key(hoist_docker::STALE_HEADER));
         failed_checks = if is_stale { failed_checks + 1 } else { 0 };
     }

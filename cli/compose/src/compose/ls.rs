@@ -55,6 +55,10 @@ pub async fn ls(context: &Context, flags: &LsArgs) -> CommandResult {
 
 /// A project whose containers are all on such nodes is missing from the list.
 async fn warn_of_down_nodes(context: &Context) {
+    if context.client.is_limited_to_projects().await {
+        return;
+    }
+
     // A standalone machine refuses this request.
     let nodes: Vec<Node> = context.client.get("/nodes").answer().await.unwrap_or_default();
     for node in nodes.iter().filter(|node| node.status.state == "down") {

@@ -356,6 +356,11 @@ impl Review<'_> {
         let is_written = !read_only || selinux.is_some() || recursive.as_deref() == Some("writable");
         match kind {
             MountKind::Bind if !self.confinement.limits.allows_mount(source, is_written) => {
+                // Nobody must be advised to list this one.
+                if source.ends_with("/hoist.sock") || source.ends_with("/docker.sock") {
+                    return self
+                        .needs_trust_if(true, &format!("the daemon's socket {source}, as with use_api_socket,"));
+                }
                 self.needs_listing(&format!("mounting the node's path {source}"), "mounts", source);
             }
             MountKind::Volume if !source.is_empty() => self.used_object(ResourceKind::Volume, source),
@@ -379,7 +384,7 @@ impl Review<'_> {
 
         let Some((first, last)) = host_port.filter(|(first, _)| *first > 0) else {
             let what = format!("publishing port {} on a random port", container_port.0);
-            return self.needs_listing(&what, "ports", "a fixed one");
+            return self.refuse(self.confinement.needs_change(&what, "publish it on one that is listed under ports"));
         };
 
         let listed = &self.confinement.limits.ports;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{
     label,
-    spec::{Config, NotAllowed, ResourceKind, Route, Secret, ServiceSpec, name_fits},
+    spec::{Config, ResourceKind, Route, Secret, ServiceSpec, name_fits},
 };
 use hoist_store::{RecordIndex, Tables};
 
@@ -73,6 +73,14 @@ fn has_container(spec: &ServiceSpec, name: &str) -> bool {
     }
 }
 
+fn first_container(spec: &ServiceSpec) -> Option<String> {
+    let origin = spec.compose.as_ref()?;
+    let separator = if origin.underscores { '_' } else { '-' };
+
+    let numbered = || format!("{}{separator}{}{separator}1", origin.project, origin.service);
+    Some(origin.container_name.clone().unwrap_or_else(numbered))
+}
+
 impl Review<'_> {
     fn is_own(&self, project: Option<&String>) -> bool {
         project == Some(&self.confinement.project)
@@ -124,9 +132,8 @@ impl Review<'_> {
 
     fn foreign(&mut self, kind: &str, name: &str) {
         if self.confinement.limits.lists_external(name) {
-            return self.refuse(NotAllowed(format!(
-                "{kind} {name} is not the project's own: declare it as external, without settings"
-            )));
+            let what = format!("defining {kind} {name}, which is not the project's own,");
+            return self.refuse(self.confinement.needs_change(&what, "declare it as external, without settings"));
         }
         self.needs_listing(&format!("{kind} {name}, which is not the project's own,"), "external", name);
     }
@@ -137,10 +144,9 @@ impl Review<'_> {
             |project: &String| name.strip_prefix(project).is_some_and(|rest| rest.starts_with(['_', '-']));
 
         if !is_default_of(&self.confinement.project) && self.confinement.other_projects.iter().any(is_default_of) {
-            let project = &self.confinement.project;
-            self.refuse(NotAllowed(format!(
-                "{kind} {name} has a name of another project: choose one such as {project}_NAME"
-            )));
+            let what = format!("{kind} {name}, which has a name of another project,");
+            let change = format!("choose one such as {}_NAME", self.confinement.project);
+            self.refuse(self.confinement.needs_change(&what, &change));
         }
     }
 
@@ -175,6 +181,21 @@ impl Review<'_> {
         let Some(service) = self.tables.services().named(name) else { return };
         let project = service.spec.compose.as_ref().map(|origin| &origin.project);
         self.needs_trust_if(!self.is_own(project), &format!("service {name}, which is not the project's own,"));
+    }
+
+    /// Refuses a service whose containers would be named like those of another project, on whichever node.
+    pub(super) fn own_container_names(&mut self, spec: &ServiceSpec) {
+        let is_named_like =
+            |one: &ServiceSpec, other: &ServiceSpec| first_container(one).filter(|name| has_container(other, name));
+        let of_others = self.tables.services().iter().map(|service| &service.spec);
+        let taken = of_others
+            .filter(|other| !self.is_own(other.compose.as_ref().map(|origin| &origin.project)))
+            .find_map(|other| is_named_like(spec, other).or_else(|| is_named_like(other, spec)));
+
+        if let Some(name) = taken {
+            let what = format!("container {name}, which another project has,");
+            self.refuse(self.confinement.needs_change(&what, "choose another name"));
+        }
     }
 
     /// Checks a container whose namespaces or mounts another one gets, and with them its privileges.

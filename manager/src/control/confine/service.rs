@@ -111,6 +111,7 @@ impl<'a> Review<'a> {
         self.routes(spec.all_routes().unwrap_or_default());
 
         self.own_service(name);
+        self.own_container_names(spec);
         depends_on.iter().for_each(|dependency| self.own_service(&dependency.service));
         if let Some(name) = compose.as_ref().and_then(|origin| origin.container_name.as_ref()) {
             self.unclaimed_name("container_name", name);

@@ -1,4 +1,5 @@
 //! Debian's dockerd for one test, in the network namespace of the test's Hoist, with its files beside Hoist's.
+#![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
 
 use std::{
     fs,
@@ -7,7 +8,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use crate::support::{CommandOutput, TestHost, busybox_tar, postgres, run, wait_until};
+use super::{CommandOutput, TestHost, busybox_tar, postgres, run, wait_until};
 
 /// Runs in new mount and PID namespaces, so that what dockerd and containerd write to fixed paths stays private, and
 /// nothing outlives them.

@@ -1,0 +1,184 @@
+//! What a project may not ask for, and may not take from another.
+
+use super::{IDLE, RULES, Team};
+use crate::support::wait_until;
+
+const TRUST: &str = "trusted: true in projects.shop";
+
+/// Settings of a service, and the rule that an error must name.
+const REFUSED: [(&str, &str); 22] = [
+    ("privileged: true", TRUST),
+    ("devices: ['/dev/null:/dev/other']", TRUST),
+    ("device_cgroup_rules: ['b *:* rwm']", TRUST),
+    ("network_mode: host", TRUST),
+    ("pid: host", TRUST),
+    ("ipc: host", TRUST),
+    ("uts: host", TRUST),
+    ("cgroup: host", TRUST),
+    ("userns_mode: host", TRUST),
+    ("cgroup_parent: other", TRUST),
+    ("security_opt: ['seccomp=unconfined']", TRUST),
+    ("security_opt: ['apparmor=unconfined']", TRUST),
+    ("security_opt: ['systempaths=unconfined']", TRUST),
+    ("use_api_socket: true", TRUST),
+    ("labels: {hoist.job: '1'}", TRUST),
+    ("oom_score_adj: -1000", TRUST),
+    ("logging: {driver: syslog}", TRUST),
+    ("post_start: [{command: 'true', privileged: true}]", TRUST),
+    ("cap_add: [SYS_ADMIN]", "projects.shop.capabilities"),
+    ("volumes: ['/etc:/host:ro']", "projects.shop.mounts"),
+    ("ports: ['9090:80']", "projects.shop.ports"),
+    ("gpus: [{count: 1}]", "gpus: 1 in projects.shop"),
+];
+
+fn web_with(setting: &str) -> String {
+    format!("services: {{web: {{{IDLE}, {setting}}}}}")
+}
+
+#[test]
+fn a_refused_setting_stops_nothing_and_names_its_rule() {
+    let team = Team::new(1, 0);
+    let ci = team.user("ci", "shop");
+    ci.up(&web_with("")).ok();
+    let running = team.m1("ps -aq").ok();
+
+    for (setting, rule) in REFUSED {
+        ci.write("compose.yaml", &web_with(setting));
+        ci.is_refused("up -d", rule);
+        ci.is_refused("compose run --rm -T --service-ports web true", rule);
+    }
+    for (file, rule) in [
+        (web_with("x-hoist-route: {host: billing.localhost, port: 80}"), "projects.shop.hosts"),
+        (web_with("volumes: ['v:/v']") + "\nvolumes: {v: {driver_opts: {type: none, o: bind, device: /}}}", TRUST),
+        (web_with("") + "\nnetworks: {default: {driver: macvlan}}", TRUST),
+        (web_with("pre_start: [{command: 'true', privileged: true}]"), TRUST),
+    ] {
+        ci.write("compose.yaml", &file);
+        ci.is_refused("up -d", rule);
+    }
+
+    ci.write("compose.yaml", &web_with(""));
+    ci.is_refused("compose run --rm -T -v /etc:/host web true", "projects.shop.mounts");
+    ci.is_refused("compose run --rm -T --cap-add SYS_ADMIN web true", "projects.shop.capabilities");
+    ci.is_refused("compose exec -T --privileged web true", TRUST);
+
+    for (build, step) in [
+        ("network: host", "RUN true"),
+        ("entitlements: [security.insecure]", "RUN --security=insecure true"),
+        ("entitlements: [network.host]", "RUN --network=host true"),
+        ("labels: {hoist.job: '1'}", "RUN true"),
+    ] {
+        ci.write("Dockerfile", &format!("FROM busybox\n{step}\n"));
+        ci.write(
+            "compose.yaml",
+            &format!("services: {{web: {{init: true, command: sleep 1000, build: {{context: ., {build}}}}}}}"),
+        );
+        ci.is_refused("up -d --build", TRUST);
+    }
+    assert_eq!(team.m1("ps -aq").ok(), running);
+}
+
+#[test]
+fn what_an_admin_has_allowed_once_is_no_way_in() {
+    let team = Team::new(1, 0);
+    let ci = team.user("ci", "shop");
+    team.up(&web_with("privileged: true")).ok();
+
+    ci.is_refused("compose -p shop exec -T web true", TRUST);
+    ci.is_refused("cp shop-web-1:/etc/passwd .", TRUST);
+    ci.is_refused("compose -p shop scale web=2", TRUST);
+
+    ci.up(&web_with("")).ok();
+    let running = team.m1("ps -aq").ok();
+    ci.is_refused("compose rollback", TRUST);
+    assert_eq!(team.m1("ps -aq").ok(), running);
+
+    team.set_rules(&RULES.replace("shop: {", "shop: {trusted: true, "));
+    assert!(ci.hoist("access show").ok().contains("equal to root"));
+    ci.sh("hoist compose rollback; hoist compose exec -T web true").ok();
+}
+
+#[test]
+fn a_listed_path_is_no_way_to_the_rest_of_the_node() {
+    let team = Team::new(1, 0);
+    let listed = team.traces().display();
+    team.set_rules(&RULES.replace("shop: {", &format!("shop: {{mounts: ['{listed}'], capabilities: [NET_ADMIN], ")));
+    let ci = team.user("ci", "shop");
+
+    ci.up(&web_with(&format!("cap_add: [NET_ADMIN], volumes: ['{listed}:/listed']"))).ok();
+    ci.hoist("compose exec -T web ln -s /etc /listed/link").ok();
+    assert!(team.traces().join("link").is_symlink());
+
+    ci.is_refused(&format!("compose run --rm -T -v {listed}/link:/host web cat /host/passwd"), "link");
+    ci.is_refused(&format!("compose run --rm -T -v {listed}/..:/host web true"), "projects.shop.mounts");
+}
+
+#[test]
+fn a_project_cannot_take_what_is_anothers() {
+    let team = Team::new(1, 1);
+    let rules = RULES.replace("billing: {deploy: [bea], hosts: [", "shop_a: {deploy: [bea], hosts: [shop.localhost, ");
+    team.set_rules(&rules.replace("ports: [9090]", "ports: [8080]"));
+    let bea = team.user("bea", "shop_a");
+    bea.write(
+        "Dockerfile",
+        "FROM busybox\nRUN --mount=type=cache,target=/cache echo theirs >/cache/left; echo theirs >/built\n",
+    );
+    bea.write("key", "theirs");
+    bea.up("
+services:
+  db:
+    build: .
+    init: true
+    command: sleep 1000
+    volumes: ['db:/db']
+    secrets: [key]
+    ports: ['8080:80']
+    x-hoist-route: {host: shop.localhost, port: 80}
+    deploy: {placement: {constraints: [node.role == worker]}}
+secrets: {key: {file: ./key}}
+volumes: {db: {}}")
+        .ok();
+    let theirs = team.m1("service inspect -f '{{json .Spec}}' shop_a_db").ok();
+
+    let ci = team.user("ci", "shop");
+    ci.write("key", "mine");
+    let with_image = |name: &str| format!("services: {{web: {{image: '{name}', command: 'true'}}}}");
+    for (file, named) in [
+        (web_with("volumes: ['a_db:/db']") + "\nvolumes: {a_db: {}}", "shop_a_db"),
+        (web_with("volumes: ['v:/db']") + "\nvolumes: {v: {name: shop_a_db}}", "shop_a_db"),
+        (
+            web_with("volumes: ['v:/db']") + "\nvolumes: {v: {name: shop_a_db, external: true}}",
+            "projects.shop.external",
+        ),
+        (web_with("secrets: [a_key]") + "\nsecrets: {a_key: {file: ./key}}", "shop_a_key"),
+        (web_with("secrets: [k]") + "\nsecrets: {k: {name: shop_a_key, external: true}}", "projects.shop.external"),
+        (web_with("networks: [a_default]") + "\nnetworks: {a_default: {}}", "shop_a_default"),
+        (web_with("") + "\nnetworks: {default: {name: shop_a_default, external: true}}", "projects.shop.external"),
+        (format!("services: {{a_db: {{{IDLE}}}}}"), "shop_a_db"),
+        (web_with("volumes_from: ['container:shop_a-db-1']"), "shop_a-db-1"),
+        (web_with("network_mode: 'container:shop_a-db-1'"), "shop_a-db-1"),
+        (web_with("container_name: shop_a-db-1"), "shop_a-db-1"),
+        (web_with("x-hoist-route: {host: shop.localhost, path: /login, port: 80}"), "shop.localhost"),
+        (web_with("ports: ['8080:80']"), "8080"),
+        (with_image("hoist.invalid/project-shop_a/shop_a-db"), "projects.shop.external"),
+    ] {
+        ci.write("compose.yaml", &file);
+        ci.is_refused("up -d", named);
+    }
+    assert_eq!(team.m1("service ls --format {{.Name}}").ok(), "shop_a_db\n");
+
+    // Its own `busybox`, built with the same cache mount.
+    let shared = team.m1("image inspect -f {{.Id}} busybox").ok();
+    ci.write("Dockerfile", "FROM busybox\nRUN --mount=type=cache,target=/cache ls /cache >/built\n");
+    ci.write("compose.yaml", &web_with("build: ."));
+    ci.hoist("up -d --build").ok();
+    assert_eq!(ci.hoist("compose exec -T web cat /built").ok(), "");
+    assert_eq!(team.m1("image inspect -f {{.Id}} busybox").ok(), shared);
+
+    ci.write("Dockerfile", "FROM hoist.invalid/project-shop_a/shop_a-db\n");
+    ci.is_refused("compose build", "projects.shop.external");
+    ci.hoist("down -v --rmi all").ok();
+    assert_eq!(team.m1("service inspect -f '{{json .Spec}}' shop_a_db").ok(), theirs);
+    assert_eq!(team.m1("image inspect -f {{.Id}} busybox").ok(), shared);
+    assert!(wait_until(|| bea.hoist("compose exec -T db cat /built /run/secrets/key").stdout == "theirs\ntheirs"));
+}

@@ -1,0 +1,60 @@
+//! Rights apply to what a project has left behind: backups, deleted volumes, kept logs and the requests to its routes.
+
+use super::Team;
+use crate::support::{run, wait_until};
+
+fn database(project: &str) -> String {
+    format!(
+        "
+services:
+  db:
+    image: busybox
+    init: true
+    command: sh -c 'test -e /data/rows || echo rows of {project} | tee /data/rows; exec httpd -f -h /data'
+    volumes: ['data:/data']
+    x-hoist-route: {{host: {project}.localhost, port: 80}}
+volumes: {{data: {{}}}}"
+    )
+}
+
+#[test]
+fn backups_deleted_volumes_and_logs_stay_with_their_project() {
+    let team = Team::new(1, 0);
+    team.m1("backup target add offsite $PWD/offsite").ok();
+    let ci = team.user("ci", "shop");
+    let bea = team.user("bea", "billing");
+
+    for (user, project) in [(&ci, "shop"), (&bea, "billing")] {
+        user.up(&database(project)).ok();
+        let (host, url) = (format!("{project}.localhost:443:10.213.0.1"), format!("https://{project}.localhost/rows"));
+        assert!(wait_until(|| run(team.command("curl").args(["-fsk", "--resolve", &host, &url])).code == 0));
+        user.hoist(&format!("backup run {project}_data")).ok();
+    }
+    for line in ["backup ls", "route logs", "route ls", "timeline", "volume ls", "network ls"] {
+        ci.wait_for(line, "shop");
+        assert!(!ci.hoist(line).ok().contains("billing"), "{line}");
+    }
+    for line in [
+        "backup run billing_data",
+        "backup restore billing_data --as shop_stolen",
+        "backup restore shop_data --as billing_data",
+        "backup drill billing_db --command true",
+        "backup target key offsite",
+    ] {
+        assert_ne!(ci.hoist(line).code, 0, "{line}");
+    }
+
+    ci.hoist("backup drill shop_db --command 'test -s /data/rows'").ok();
+    ci.hoist("backup restore shop_data --as shop_copy").ok();
+    assert_eq!(ci.hoist("compose run --rm -T -v shop_copy:/copy db cat /copy/rows").ok(), "rows of shop\n");
+    bea.is_refused("compose run --rm -T -v shop_copy:/copy db cat /copy/rows", "shop_copy");
+
+    bea.hoist("down -v").ok();
+    assert!(!ci.hoist("volume ls --deleted").ok().contains("billing"));
+    assert_ne!(ci.hoist("volume undelete billing_data --as shop_stolen").code, 0);
+    ci.is_refused("compose -p billing logs --all", "projects.billing.view");
+
+    bea.wait_for("compose logs --all", "rows of billing");
+    bea.sh("hoist volume undelete billing_data; hoist up -d").ok();
+    assert_eq!(bea.hoist("compose exec -T db cat /data/rows").ok(), "rows of billing\n");
+}
