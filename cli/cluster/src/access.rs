@@ -72,7 +72,8 @@ fn parse_rules(text: &str) -> Result<AccessRules, String> {
     }
     if !text.contains("<<") {
         // The text has the lines for a message.
-        return serde_yaml::from_str(text).map_err(|error| error.to_string());
+        return serde_yaml::from_str(text)
+            .map_err(|error| error.to_string().replace("expected u32", "expected a whole number"));
     }
 
     document.apply_merge().and_then(|()| serde_yaml::from_value(document)).map_err(|error| error.to_string())

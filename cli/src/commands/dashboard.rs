@@ -9,6 +9,8 @@ use std::{
 use hoist_docker::dto::dashboard::{DashboardOpenRequest, DashboardOpenResponse, DashboardUser};
 
 use super::{each::each, registry::login::ask_password};
+use hoist_proto::spec::AccessRules;
+
 use crate::{
     CommandResult, Context, Exit,
     args::dashboard::{AddUserArgs, DashboardArgs, DashboardCommand, DashboardRole, UserCommand},
@@ -90,6 +92,14 @@ async fn add(cx: &Context, args: AddUserArgs) -> CommandResult {
     let role = if args.role == DashboardRole::Act { "act" } else { "look" };
     let user = DashboardUser { name: args.name, role: role.to_owned(), password };
     cx.client.post(DASHBOARD_USERS_PATH).json(&user)?.done().await?;
+
+    let rules: AccessRules = cx.client.get("/hoist/v1/access/rules").read().await.unwrap_or_default();
+    if !rules.projects.is_empty() && rules.members().all(|member| *member != user.name) {
+        cx.printer.warn(format!(
+            "the access rules do not name {}, who has the role {role} on all pages unless a Unix group in them has this user",
+            user.name
+        ));
+    }
     Ok(Exit::OK)
 }
 

@@ -18,12 +18,17 @@ use hoist_convert::{
     WITHHELD_PREFIX, load_with_sources, make_files_executable, needed_files, readable_definition, service_digests,
     service_name,
 };
-use hoist_proto::spec::{
-    ClientFile, FileContent, ProjectFiles, ProjectFilesOrigin, SecretText, Service, TaskSpec, UpRequest,
+use hoist_proto::{
+    label,
+    spec::{
+        ClientFile, FileContent, ProjectFiles, ProjectFilesOrigin, ProjectRole, SecretText, Service, TaskSpec,
+        UpRequest,
+    },
 };
 use hoist_store::Tables;
 
 use super::edited_files::EditedFiles;
+use crate::access;
 
 /// Takes the place of a path for [`ProjectFiles::shell`].
 pub const SHELL_VARIABLES: &str = "Variables from the shell";
@@ -74,17 +79,26 @@ impl Deployed {
         services.sort_by_key(|service| service.meta.updated);
         let mut deployed = Self::default();
 
+        // An admin may have given a service what is another project's, and an edit could copy that.
+        let may_read = |labels: &BTreeMap<String, String>| {
+            access::may(ProjectRole::Deploy, labels.get(label::PROJECT).map_or("", String::as_str))
+        };
+
         for spec in services.iter().map(|service| &service.spec) {
             let mounted = spec.task.container.files.iter().filter_map(|file| match &file.content {
                 FileContent::Stored(id) => Some((id, Some(&file.source))),
                 FileContent::Inline(_) | FileContent::HostPath(_) => None,
             });
             for (id, key) in mounted.chain(spec.route_files().map(|id| (id, None))) {
-                if let Some(secret) = id.parse().ok().and_then(|id| tables.secrets().get(&id)) {
+                if let Some(secret) = id.parse().ok().and_then(|id| tables.secrets().get(&id))
+                    && may_read(&secret.labels)
+                {
                     let key = key.or(secret.labels.get("com.docker.compose.secret"));
                     deployed.secrets.extend(key.map(|key| (key.clone(), secret.data.clone())));
                 }
-                if let Some(config) = id.parse().ok().and_then(|id| tables.configs().get(&id)) {
+                if let Some(config) = id.parse().ok().and_then(|id| tables.configs().get(&id))
+                    && may_read(&config.labels)
+                {
                     let key = key.or(config.labels.get("com.docker.compose.config"));
                     deployed.configs.extend(key.map(|key| (key.clone(), config.data.clone())));
                 }

@@ -88,10 +88,16 @@ impl ClientError {
             Self::Connect { source, .. }
                 if matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>
             {
-                vec![
+                let mut hints = vec![
                     "is the daemon running? a daemon specified with -H, HOIST_HOST or DOCKER_HOST is not started automatically"
                         .to_owned(),
-                ]
+                ];
+                if std::env::var_os("HOIST_TOKEN").is_some() {
+                    hints.push(
+                        "HOIST_TOKEN ends with the endpoint: check that it is whole, or set HOIST_HOST".to_owned(),
+                    );
+                }
+                hints
             }
             Self::OtherCluster { .. } => vec![
                 "the address must lead to the endpoint of the access rules, and no proxy on the way may end TLS"
