@@ -17,7 +17,7 @@ use axum::{
 use hoist_manager::control::ControlApi;
 use hoist_proto::{
     label,
-    spec::{ContainerSpec, ProjectRole, ResourceKind, UserRights, repository_project},
+    spec::{ContainerSpec, ProjectGrant, ProjectRole, ResourceKind, UserRights, repository_project},
 };
 use hoist_timeline::Entry;
 use hoist_toolbox::json;
@@ -87,6 +87,15 @@ impl RoleCheck<'_> {
         }
     }
 
+    /// Like [`Self::of_object`]. Whoever may use a volume or a network of others may also see that it exists.
+    fn of_shareable(&mut self, name: &str, project: Option<String>, missing: String) -> Result<String, ApiError> {
+        let is_listed = |grant: &ProjectGrant| grant.limits.trusted || grant.limits.lists_external(name);
+        if self.role == ProjectRole::View && self.rights.projects.values().any(is_listed) {
+            return Ok(project.unwrap_or_default());
+        }
+        self.of_object(project, missing)
+    }
+
     /// What the user may not view looks like what does not exist, but is recorded as a refusal.
     fn of_object(&mut self, project: Option<String>, missing: String) -> Result<String, ApiError> {
         if !self.rights.may_in(ProjectRole::View, project.as_deref()) {
@@ -133,7 +142,7 @@ pub(super) async fn locate(
             if state.engine.volumes().inspect(&name).is_err() {
                 return Err(ApiError::not_found(missing));
             }
-            check.of_object(control.project_owning(ResourceKind::Volume, &name).await, missing)?
+            check.of_shareable(&name, control.project_owning(ResourceKind::Volume, &name).await, missing)?
         }
         Subject::Network => return locate_network(state, control, check, &name, request).await,
         Subject::Container | Subject::Inside => {
@@ -167,7 +176,8 @@ async fn locate_network(
         }
     };
 
-    let project = check.of_object(control.project_owning(ResourceKind::Network, &full_name).await, missing)?;
+    let project =
+        check.of_shareable(&full_name, control.project_owning(ResourceKind::Network, &full_name).await, missing)?;
     Located::with_id(request, project, &id)
 }
 

@@ -2,9 +2,15 @@
 
 use hoist_build::ImageOutput;
 use hoist_manager::control::{ControlApi, ControlError};
-use hoist_proto::{label, spec::Confinement};
+use hoist_proto::{
+    label,
+    spec::{Confinement, project_image_name},
+};
 
-use crate::dto::build::{BuildRequestBody, RequestedOutput};
+use crate::{
+    ApiState,
+    dto::build::{BuildRequestBody, RequestedOutput},
+};
 
 /// Checks a build, and gives its images names of the project's own. A new field does not compile until it is placed here.
 ///
@@ -53,12 +59,7 @@ pub fn confine(
         cache_to,
     } = order;
 
-    let stored = outputs.iter_mut().filter_map(|output| match output {
-        RequestedOutput::Image(image) | RequestedOutput::Docker(image) | RequestedOutput::Oci(image) => Some(image),
-        RequestedOutput::Local | RequestedOutput::Tar | RequestedOutput::Cacheonly => None,
-    });
-    let images: Vec<&mut ImageOutput> = stored.collect();
-
+    let images = stored_images(outputs);
     let refused = [
         (!matches!(network.as_str(), "" | "default" | "bridge" | "none"), format!("the network {network} in a build")),
         (!allow.is_empty(), format!("the entitlement {}", allow.join(", "))),
@@ -81,4 +82,30 @@ pub fn confine(
     }
     labels.insert(label::PROJECT.to_owned(), confinement.project.clone());
     Ok(())
+}
+
+/// Lets a build without limits also replace the project's own images of its names, or its users would go back to those.
+pub async fn replace_own_images(state: &ApiState, order: &mut BuildRequestBody) {
+    let Some(project) = order.labels.get(label::PROJECT) else { return };
+    let images = stored_images(&mut order.outputs);
+    // No registry takes such a name.
+    if images.iter().any(|image| image.push.is_some()) {
+        return;
+    }
+
+    for names in images.into_iter().map(|image| &mut image.names).chain([&mut order.tags]) {
+        for own in names.clone().iter().map(|name| project_image_name(project, name)) {
+            if !names.contains(&own) && state.engine.images().get(&own).await.is_ok() {
+                names.push(own);
+            }
+        }
+    }
+}
+
+fn stored_images(outputs: &mut [RequestedOutput]) -> Vec<&mut ImageOutput> {
+    let stored = outputs.iter_mut().filter_map(|output| match output {
+        RequestedOutput::Image(image) | RequestedOutput::Docker(image) | RequestedOutput::Oci(image) => Some(image),
+        RequestedOutput::Local | RequestedOutput::Tar | RequestedOutput::Cacheonly => None,
+    });
+    stored.collect()
 }

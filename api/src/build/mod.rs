@@ -20,7 +20,7 @@ use hoist_build::{
 use hoist_engine::{Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
-pub use confine::confine;
+pub use confine::{confine, replace_own_images};
 pub use fetch::{check_file_size, fetch_context, read_context_file, read_ignore_file, unpack_context};
 pub use logins::ClientCredentialPrompt;
 pub use order::{plan, plans, request};

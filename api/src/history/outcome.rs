@@ -165,14 +165,14 @@ impl ResultScanner {
     }
 }
 
-/// Reads a line of Hoist's progress, which has a tag, or of Docker's.
+/// Reads a line of Hoist's progress, which has a tag, of Docker's, or of a build.
 fn outcome_in(line: &Value) -> Option<Outcome> {
     let failed = |why: &Value| why.as_str().map(|why| Outcome::Failed(why.to_owned()));
     match line["kind"].as_str().or(line["event"].as_str()) {
         Some("done") => Some(Outcome::Done(Value::Null)),
         Some("error") => failed(&line["message"]),
         Some(_) => None,
-        None => failed(&line["error"]),
+        None => failed(&line["error"]).or_else(|| failed(&line["error"]["message"])),
     }
 }
 

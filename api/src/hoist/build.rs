@@ -142,8 +142,9 @@ pub async fn build(
         .map_err(|error| ApiError::bad_request(format!("cannot read the build request: {error}")))?;
     let mut order: BuildRequestBody =
         json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid build request: {error}")))?;
-    if let Some(confinement) = &confinement {
-        build::confine(&state.control()?, confinement, &mut order)?;
+    match &confinement {
+        Some(confinement) => build::confine(&state.control()?, confinement, &mut order)?,
+        None => build::replace_own_images(&state, &mut order).await,
     }
 
     let lines = async_stream::stream! {

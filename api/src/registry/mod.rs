@@ -2,13 +2,15 @@
 //!
 //! - `protocol` answers clients, with `manifests` and `uploads`; `path` reads their requests, and `error` is what they
 //!   understand. `commands` is `hoist registry`.
-//! - `shelf` has a node's blobs, and the pins that keep a push's from being collected. `node` offers it to managers.
+//! - `shelf` has a node's blobs, and the pins that keep a push's from being collected. `node` offers it to managers,
+//!   and `file_body` sends a blob.
 //! - `copies` brings a manifest's blobs to several nodes before it is acknowledged. The leader's `keeper` restores them
 //!   later, and collects what nothing refers to.
 
 pub(crate) mod commands;
 mod copies;
 mod error;
+mod file_body;
 mod keeper;
 mod manifests;
 pub(crate) mod node;

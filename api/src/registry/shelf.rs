@@ -21,7 +21,7 @@ use hoist_toolbox::{blocking, unit::format_bytes};
 use serde::{Deserialize, Serialize};
 use tempfile::TempPath;
 
-use super::{RegistryError, uploads::OpenUploads};
+use super::{RegistryError, file_body, uploads::OpenUploads};
 
 /// How long a blob that was uploaded waits for its manifest.
 pub(super) const UPLOAD_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -32,7 +32,6 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The disk also has the cluster's log. A tenth of it stays free, or else this much.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 const BATCH_BYTES: usize = 2 << 20;
-const READ_BYTES: u64 = 512 << 10;
 /// A large blob goes to the disk while it arrives, so that its end does not wait for all of it.
 const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
 
@@ -204,26 +203,8 @@ impl BlobShelf {
 
     /// Returns a part of a blob; `None` if this node lacks it.
     pub(super) fn read(&self, digest: &Digest, start: u64, length: u64) -> Option<Body> {
-        let file = Arc::new(std::fs::File::open(self.path(digest)).ok()?);
-        let end = start + length;
-
-        let read_at = move |offset: u64| {
-            let file = file.clone();
-            blocking(move || {
-                let mut chunk = Vec::with_capacity(READ_BYTES.min(end - offset) as usize);
-                let wanted = chunk.capacity();
-                while chunk.len() < wanted {
-                    let position = offset + chunk.len() as u64;
-                    if rustix::io::pread(&*file, rustix::buffer::spare_capacity(&mut chunk), position)? == 0 {
-                        return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
-                    }
-                }
-                Ok(Bytes::from(chunk))
-            })
-        };
-        Some(Body::from_stream(
-            futures_util::stream::iter((start..end).step_by(READ_BYTES as usize)).map(read_at).buffered(2),
-        ))
+        let file = std::fs::File::open(self.path(digest)).ok()?;
+        Some(file_body::part_of(file, start, length))
     }
 
     pub(super) async fn begin(&self) -> Result<IncomingBlob, RegistryError> {
@@ -284,8 +265,16 @@ impl IncomingBlob {
         Err(RegistryError::new(StatusCode::PAYLOAD_TOO_LARGE, "DENIED", why))
     }
 
-    /// Appends a body. One batch is hashed and written while the next arrives.
     pub(super) async fn append(self, body: Body) -> Result<Self, RegistryError> {
+        let (blob, received) = self.append_what_arrives(body).await?;
+        received.map(|()| blob)
+    }
+
+    /// Appends a body, or the beginning of one that breaks off. One batch is hashed and written while the next arrives.
+    pub(super) async fn append_what_arrives(
+        self,
+        body: Body,
+    ) -> Result<(Self, Result<(), RegistryError>), RegistryError> {
         let (batches, mut arrived) = tokio::sync::mpsc::channel::<Vec<Bytes>>(2);
         let writing = blocking(move || self.write(std::iter::from_fn(|| arrived.blocking_recv())));
 
@@ -316,7 +305,7 @@ impl IncomingBlob {
         };
 
         let (written, received) = tokio::join!(writing, receiving);
-        received.and(written)
+        Ok((written?, received))
     }
 
     fn write(mut self, batches: impl Iterator<Item = Vec<Bytes>>) -> Result<Self, RegistryError> {

@@ -23,7 +23,7 @@ use super::{
     protocol::{DIGEST_HEADER, Repository},
     shelf::{BlobPlace, IncomingBlob, UPLOAD_LIFETIME},
 };
-use crate::{params::QueryParams, proxy};
+use crate::{error::ApiError, params::QueryParams, proxy};
 
 /// The most unfinished uploads of one project on one manager. The oldest gives way, as clients abandon them.
 const MAX_UPLOADS_PER_PROJECT: usize = 1000;
@@ -52,6 +52,17 @@ impl OpenUploads {
     pub(super) fn drop_expired(&self) {
         // Their files are removed after the lock.
         let _expired: Vec<_> = self.all().extract_if(|_, upload| upload.touched.elapsed() > UPLOAD_LIFETIME).collect();
+    }
+
+    /// Keeps an upload for its next request, and tells the client how far it is.
+    fn suspend(&self, id: &str, repository: &str, blob: IncomingBlob, status: StatusCode) -> Response {
+        let headers = [
+            (header::LOCATION.as_str(), format!("/v2/{repository}/blobs/uploads/{id}")),
+            (header::RANGE.as_str(), format!("0-{}", blob.size.saturating_sub(1))),
+            ("docker-upload-uuid", id.to_owned()),
+        ];
+        self.put(id, repository, blob);
+        (status, headers).into_response()
     }
 
     fn put(&self, id: &str, repository: &str, blob: IncomingBlob) {
@@ -131,7 +142,7 @@ impl Repository<'_> {
         let unknown = || {
             RegistryError::unknown(
                 "BLOB_UPLOAD_UNKNOWN",
-                "no such upload: it has expired, or its manager has restarted",
+                "no such upload: it has expired or failed, is still taking a request, or its manager has restarted",
             )
         };
         let node: NodeId = id.split('-').next().and_then(|node| node.parse().ok()).ok_or_else(unknown)?;
@@ -155,19 +166,26 @@ impl Repository<'_> {
                 Ok(self.suspend_upload(id, blob, StatusCode::RANGE_NOT_SATISFIABLE))
             }
             (_, Some(digest)) => self.finish_upload(blob, &digest, request).await,
-            (_, None) => Ok(self.suspend_upload(id, append(blob, request).await?, StatusCode::ACCEPTED)),
+            (_, None) => self.append_chunk(id, blob, request).await,
         }
     }
 
-    /// Keeps an upload for its next request, and tells the client how far it is.
+    /// Keeps what has arrived even if the client is gone, which can then ask where to go on.
+    async fn append_chunk(&self, id: &str, blob: IncomingBlob, request: Request) -> Result<Response, RegistryError> {
+        blob.check_room(content_length(request.headers()).unwrap_or(0))?;
+        let uploads = self.state.registry.uploads.clone();
+        let (id, name) = (id.to_owned(), self.name.to_owned());
+
+        let appending = tokio::spawn(async move {
+            let (blob, received) = blob.append_what_arrives(request.into_body()).await?;
+            let response = uploads.suspend(&id, &name, blob, StatusCode::ACCEPTED);
+            received.map(|()| response)
+        });
+        appending.await.map_err(|error| ApiError::internal(error.to_string()))?
+    }
+
     fn suspend_upload(&self, id: &str, blob: IncomingBlob, status: StatusCode) -> Response {
-        let headers = [
-            (header::LOCATION.as_str(), format!("/v2/{}/blobs/uploads/{id}", self.name)),
-            (header::RANGE.as_str(), format!("0-{}", blob.size.saturating_sub(1))),
-            ("docker-upload-uuid", id.to_owned()),
-        ];
-        self.state.registry.uploads.put(id, self.name, blob);
-        (status, headers).into_response()
+        self.state.registry.uploads.suspend(id, self.name, blob, status)
     }
 
     async fn finish_upload(

@@ -15,7 +15,6 @@ use hoist_proto::{
 use crate::access::or_too_old;
 
 const IMAGES_PATH: &str = "/hoist/v1/registry/images";
-const SHORT_DIGEST_CHARS: usize = "sha256:".len() + 12;
 const IMAGE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("Name", "NAME"),
@@ -63,7 +62,7 @@ async fn ls(cx: &Context, args: RegistryLsArgs) -> CommandResult {
 }
 
 fn row(image: &PushedImage, is_whole: bool) -> ListRow {
-    let digest_chars = if is_whole { usize::MAX } else { SHORT_DIGEST_CHARS };
+    let digest_chars = if is_whole { usize::MAX } else { PushedImage::SHORT_DIGEST_CHARS };
 
     ListRow::new()
         .set("Name", image.name())

@@ -69,7 +69,7 @@ impl ControlApi {
             entry: entry.to_owned(),
             limits,
             rights: UserRights::clone(rights),
-            registry: rules.and_then(AccessRules::registry_domain).map(str::to_owned),
+            registry_domains: tables.access().map(|access| access.registry_domains.clone()).unwrap_or_default(),
             other_projects: others.into_iter().cloned().collect(),
         }))
     }
@@ -107,8 +107,12 @@ impl ControlApi {
 
         let update = self.inner.store.update(|tx| {
             let warnings = warnings(tx, &rules);
+            let domain = || rules.registry_domain().map(str::to_owned);
             if let Some(access) = tx.access().cloned() {
-                tx.modify::<Access>(&access.id, |access| access.rules = rules.clone())?;
+                tx.modify::<Access>(&access.id, |access| {
+                    access.rules = rules.clone();
+                    access.registry_domains.extend(domain());
+                })?;
                 return Ok(warnings);
             }
 
@@ -117,7 +121,8 @@ impl ControlApi {
             let id = cluster.id.clone();
             let authority = site::new_authority("Hoist access authority", tx.now());
             let authority = SecretText(authority.map_err(|error| ControlError::Precondition(error.to_string()))?);
-            tx.put(Access { id, meta: RecordMeta::default(), rules: rules.clone(), authority })?;
+            let registry_domains = domain().into_iter().collect();
+            tx.put(Access { id, meta: RecordMeta::default(), rules: rules.clone(), authority, registry_domains })?;
             Ok(warnings)
         });
         update.await
@@ -238,6 +243,15 @@ fn warnings(tables: &Tables, rules: &AccessRules) -> Vec<String> {
     {
         warnings.push(format!(
             "existing tokens still name the endpoint {earlier}: create new ones, or set HOIST_HOST beside them"
+        ));
+    }
+
+    let registry = tables.access_rules().and_then(AccessRules::registry_domain);
+    if let Some(earlier) =
+        registry.filter(|earlier| Some(*earlier) != rules.registry_domain() && !tables.manifests().is_empty())
+    {
+        warnings.push(format!(
+            "pushed images are kept, but can no longer be pulled as {earlier}/…: change the files that name them so"
         ));
     }
     warnings

@@ -8,7 +8,8 @@ use std::{
 use hoist_proto::{
     id::{ManifestId, NodeId},
     spec::{
-        AccessRules, Mount, NodeState, ProjectRole, PushedImage, PushedManifest, RegistryPrune, repository_project,
+        Mount, NodeState, ProjectRole, PushedImage, PushedManifest, RegistryPrune, TaskState, pushed_path,
+        repository_project,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -38,24 +39,55 @@ fn is_within(repository: &str, within: Option<&str>) -> bool {
 
 /// Returns the names in the registry, as `REPOSITORY:TAG` and `REPOSITORY@DIGEST`, that something may need again.
 fn names_in_use(tables: &Tables) -> BTreeSet<String> {
-    let Some(domain) = tables.access_rules().and_then(AccessRules::registry_domain) else { return BTreeSet::new() };
+    let Some(access) = tables.access() else { return BTreeSet::new() };
 
     let projects: BTreeSet<&str> =
         needs::services(tables).filter_map(|service| Some(service.spec.compose.as_ref()?.project.as_str())).collect();
     let current =
         needs::services(tables).flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));
     let specs = current.chain(projects.iter().flat_map(|project| revisions::restorable(tables, project)));
-    let containers = specs.map(|spec| &spec.task.container).chain(needs::jobs(tables).map(|job| &job.container));
-    let images = containers
-        .flat_map(|container| container.mounts.iter().filter_map(Mount::image).chain([container.image.as_str()]));
+    let of_services = specs.map(|spec| (&spec.task.container, spec.task.image.as_ref().map(|image| image.id.as_str())));
+    let live_tasks = tables.tasks().iter().filter(|task| task.status.state <= TaskState::Running);
+    let of_tasks = live_tasks.map(|task| (&task.spec.container, task.status.image_id.as_deref()));
+
+    let mut images = BTreeSet::new();
+    for (container, id) in of_services.chain(of_tasks).chain(needs::jobs(tables).map(|job| (&job.container, None))) {
+        images.insert((container.image.as_str(), id));
+        images.extend(container.mounts.iter().filter_map(Mount::image).map(|image| (image, None)));
+    }
 
     let mut names = BTreeSet::new();
-    for path in images.filter_map(|image| image.strip_prefix(domain)?.strip_prefix('/')) {
+    for (image, id) in images {
+        let Some(path) = pushed_path(&access.registry_domains, image) else { continue };
         let (tagged, digest) = path.split_once('@').map_or((path, None), |(tagged, digest)| (tagged, Some(digest)));
         let (repository, tag) = tagged.split_once(':').unwrap_or((tagged, "latest"));
+        let moved_from = id.filter(|_| digest.is_none()).and_then(|id| before_tag_moved(tables, repository, tag, id));
+
         names.insert(digest.map_or_else(|| format!("{repository}:{tag}"), |digest| format!("{repository}@{digest}")));
+        names.extend(moved_from.map(|manifest| format!("{repository}@{}", manifest.digest)));
     }
     names
+}
+
+/// Returns the manifest, or its index, of an image that was pulled by a tag which has since been pushed again.
+fn before_tag_moved<'a>(tables: &'a Tables, repository: &str, tag: &str, image_id: &str) -> Option<&'a PushedManifest> {
+    let own =
+        || tables.manifests().by(RecordIndex::Source, image_id).filter(|manifest| manifest.repository == repository);
+    let lists_own = |index: &PushedManifest| own().any(|manifest| index.children.contains(&manifest.digest));
+    let indexes = tables
+        .manifests()
+        .by(RecordIndex::Name, repository)
+        .filter(|index| !index.children.is_empty() && lists_own(index));
+
+    let with_image: Vec<&PushedManifest> = indexes.chain(own()).map(|manifest| &**manifest).collect();
+    let has_tag = with_image.iter().any(|manifest| manifest.tags.contains_key(tag));
+    with_image.first().copied().filter(|_| !has_tag)
+}
+
+/// Finds a manifest by the beginning of its digest, as `registry ls` shows it.
+fn by_short_digest<'a>(tables: &'a Tables, repository: &str, start: &str) -> Option<&'a Arc<PushedManifest>> {
+    let mut matches = tables.manifests().by(RecordIndex::Name, repository).filter(|one| one.digest.starts_with(start));
+    matches.next().filter(|_| start.len() >= PushedImage::SHORT_DIGEST_CHARS && matches.next().is_none())
 }
 
 /// Describes the tags and the manifests of one state of the store.
@@ -257,7 +289,8 @@ impl ControlApi {
         let update = self.inner.store.update(|tx| {
             let is_digest = reference.contains(':');
             let name = format!("{repository}{}{reference}", if is_digest { '@' } else { ':' });
-            let found = find(tx, repository, reference).filter(|_| self.may(ProjectRole::Deploy, Some(repository_project(repository))));
+            let found = find(tx, repository, reference).or_else(|| by_short_digest(tx, repository, reference));
+            let found = found.filter(|_| self.may(ProjectRole::Deploy, Some(repository_project(repository))));
             let manifest = found.cloned().ok_or_else(|| ControlError::NoSuchFile { kind: "image", name: name.clone() })?;
 
             let listing = Listing::of(tx);

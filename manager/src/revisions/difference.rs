@@ -16,7 +16,7 @@ use crate::hash::spec_hash;
 
 const SHORT_IMAGE_ID: usize = 12;
 /// The fields of a container that have lines of their own, or that depend on the command and not on the file.
-const UNLISTED_FIELDS: [&str; 6] = ["image", "env", "labels", "files", "mounts", "pull"];
+const UNLISTED_FIELDS: [&str; 7] = ["fence", "image", "env", "labels", "files", "mounts", "pull"];
 
 pub(super) fn by_name(services: &[ServiceSpec]) -> BTreeMap<&str, &ServiceSpec> {
     services.iter().map(|spec| (spec.name.as_str(), spec)).collect()

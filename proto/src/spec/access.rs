@@ -17,6 +17,9 @@ pub struct Access {
     /// The certificate and the key of the authority whose fingerprint is in the tokens. It is not the nodes' authority, so
     /// that tokens outlast a rotation of that one.
     pub authority: SecretText,
+    /// Each endpoint that has ever been the registry's. Nodes and services still have images under those names.
+    #[serde(default)]
+    pub registry_domains: BTreeSet<String>,
 }
 
 /// What the managers know of a token. Its secret is not among it.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_toolbox::json::digest;
 use serde::{Deserialize, Serialize};
 
-use super::{ProjectRole, ProjectRule, SentFiles, UserRights};
+use super::{ProjectRole, ProjectRule, SentFiles, UserRights, pushed_path};
 use crate::label;
 
 /// Never belongs to a registry.
@@ -22,8 +22,8 @@ pub struct Confinement {
     pub entry: String,
     pub limits: ProjectRule,
     pub rights: UserRights,
-    /// The domain of the cluster's own registry.
-    pub registry: Option<String>,
+    /// The present and the earlier domains of the cluster's own registry.
+    pub registry_domains: BTreeSet<String>,
     /// The other projects that exist now.
     pub other_projects: BTreeSet<String>,
 }
@@ -92,8 +92,7 @@ impl Confinement {
             return Err(self.needs_trust(&format!("image {name}, which is not a name,")));
         }
 
-        let pushed = self.registry.as_ref().and_then(|domain| lower.strip_prefix(domain)?.strip_prefix('/'));
-        let is_foreign = match pushed {
+        let is_foreign = match pushed_path(&self.registry_domains, &lower) {
             Some(path) => !self.rights.may_in(ProjectRole::Deploy, path.split('/').next()),
             None => lower.contains(RESERVED_DOMAIN) && !is_project_image(&self.project, name),
         };
@@ -119,7 +118,7 @@ impl Confinement {
             return Err(self.needs_trust(&format!("image {name}, which has the reserved label {key},")));
         }
 
-        let is_pushed = self.registry.as_ref().is_some_and(|domain| name.starts_with(&format!("{domain}/")));
+        let is_pushed = pushed_path(&self.registry_domains, name).is_some();
         let Some(owner) = labels.get(label::PROJECT).filter(|_| !is_pushed && !self.lists_image(name)) else {
             return Ok(());
         };
@@ -183,7 +182,7 @@ mod tests {
             entry: "shop".into(),
             limits: ProjectRule { external: vec!["hub:2378/base/os".into()], ..ProjectRule::default() },
             rights: UserRights::default(),
-            registry: Some("hub:2378".into()),
+            registry_domains: ["hub:2378".to_owned()].into(),
             other_projects: ["billing".to_owned()].into(),
         }
     }

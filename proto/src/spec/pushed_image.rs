@@ -40,6 +40,12 @@ pub fn repository_project(repository: &str) -> &str {
     repository.split(['/', ':', '@']).next().unwrap_or(repository)
 }
 
+/// Returns the name of an image without its domain, if that is one of the registry's.
+pub fn pushed_path<'a>(registry_domains: &BTreeSet<String>, image: &'a str) -> Option<&'a str> {
+    let (domain, path) = image.split_once('/')?;
+    registry_domains.contains(domain).then_some(path)
+}
+
 /// An entry of `GET /hoist/v1/registry/images`, or of what `rm` and `prune` remove.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushedImage {
@@ -58,6 +64,9 @@ pub struct PushedImage {
 }
 
 impl PushedImage {
+    /// How much of a digest lists show, and is enough to name it.
+    pub const SHORT_DIGEST_CHARS: usize = "sha256:".len() + 12;
+
     /// Returns `repository:tag`, or else `repository@digest`.
     pub fn name(&self) -> String {
         match &self.tag {

@@ -49,12 +49,13 @@ fn backups_deleted_volumes_and_logs_stay_with_their_project() {
     assert_eq!(ci.hoist("compose run --rm -T -v shop_copy:/copy db cat /copy/rows").ok(), "rows of shop\n");
     bea.is_refused("compose run --rm -T -v shop_copy:/copy db cat /copy/rows", "shop_copy");
 
+    bea.hoist("down").ok();
+    bea.wait_for("compose logs --all", "rows of billing");
+    ci.is_refused("compose -p billing logs --all", "projects.billing.view");
+
     bea.hoist("down -v").ok();
     assert!(!ci.hoist("volume ls --deleted").ok().contains("billing"));
     assert_ne!(ci.hoist("volume undelete billing_data --as shop_stolen").code, 0);
-    ci.is_refused("compose -p billing logs --all", "projects.billing.view");
-
-    bea.wait_for("compose logs --all", "rows of billing");
     bea.sh("hoist volume undelete billing_data; hoist up -d").ok();
     assert_eq!(bea.hoist("compose exec -T db cat /data/rows").ok(), "rows of billing\n");
 }

@@ -1,6 +1,6 @@
 //! What the roles are for: a release from CI, and a colleague who looks at it.
 
-use super::{ENDPOINT, IDLE, Team};
+use super::{ENDPOINT, IDLE, RULES, Team};
 use crate::support::{postgres, run, wait_until};
 
 const SHOP_YAML: &str = "
@@ -102,6 +102,44 @@ fn deploy_has_the_commands_of_compose_and_view_those_that_show_no_secret() {
 
     ci.sh("hoist compose kill; hoist compose rm -f; hoist down -v").ok();
     team.user("boss", "any").hoist("run --rm --privileged busybox true").ok();
+}
+
+#[test]
+fn an_admin_and_a_token_take_turns_without_going_back_to_old_code() {
+    let team = Team::new(1, 1);
+    team.set_rules(&RULES.replace("shop: {", "shop: {external: [shared], "));
+    team.m1("volume create shared").ok();
+    let ci = team.user("ci", "shop");
+    let admin = |line: &str| team.shell("m1", &format!("cd ci/shop; hoist {line}"));
+    ci.write("Dockerfile", "FROM busybox\nCOPY release /release\n");
+    ci.write("page", "");
+    ci.write(
+        "compose.yaml",
+        "
+services:
+  web: {build: ., image: 'app:1', init: true, command: sleep 1000, volumes: ['./page:/page:ro']}
+  job: {image: 'app:1', profiles: [tools], command: cat /release, volumes: ['shared:/shared']}
+volumes: {shared: {external: true}}",
+    );
+
+    ci.sh("printf first >release; hoist up -d --build").ok();
+    assert_eq!(admin("compose run --rm -T job").ok(), "first");
+
+    ci.write("release", "hotfix");
+    admin("up -d --build").ok();
+    assert_eq!(ci.hoist("compose run --rm -T job").ok(), "hotfix");
+    ci.hoist("up -d").ok();
+    assert_eq!(ci.hoist("compose exec -T web cat /release").ok(), "hotfix");
+
+    ci.sh("printf third >release; hoist up -d --build").ok();
+    assert_eq!(admin("compose run --rm -T job").ok(), "third");
+    ci.hoist("compose rollback 2").ok();
+    assert_eq!(ci.hoist("compose exec -T web cat /release /page").ok(), "hotfix");
+    team.assert_nothing_was_refused();
+
+    ci.write("Dockerfile", "FROM busybox\nRUN false\n");
+    ci.hoist("compose build").fails(1);
+    assert!(team.m1("audit --format '{{.Action}}: {{.Result}}'").ok().contains("could not be built: failed"));
 }
 
 #[test]

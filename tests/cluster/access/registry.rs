@@ -6,8 +6,8 @@ use std::{
     thread,
 };
 
-use super::{ENDPOINT, Holder, Team};
-use crate::support::{CommandOutput, TestHost, dockerd::Dockerd, run, wait_until};
+use super::{ENDPOINT, Holder, RULES, Team};
+use crate::support::{CommandOutput, TestHost, disk::TestDisk, dockerd::Dockerd, run, wait_until};
 
 /// Runs a script in which `skopeo` and `buildah` are logged in to all managers.
 fn with_login(holder: &Holder<'_>, script: &str) -> CommandOutput {
@@ -57,6 +57,26 @@ fn docker_pushes_and_pulls_with_a_token() {
     );
     host.hoist(&["registry", "rm", image]).ok();
     sh(&format!("docker pull {image}")).fails(1);
+}
+
+#[test]
+fn a_push_is_refused_before_it_fills_the_disk() {
+    let mut host = TestHost::new();
+    host.kill_daemon();
+    let _disk = TestDisk::tmpfs(&host.data_root(), "64m");
+    host.start_daemon();
+    host.write("access.yaml", "{endpoint: '127.0.0.1:2378', registry: true, projects: {shop: {deploy: [ci]}}}");
+    host.hoist(&["access", "rules", "access.yaml"]).ok();
+    let token = host.hoist(&["token", "create", "ci"]).ok();
+
+    // Without a length, so that only the bytes that arrive can tell.
+    let url = format!("https://127.0.0.1:2378/v2/shop/web/blobs/uploads/?digest=sha256:{}", "0".repeat(64));
+    let push = format!("head -c 100M /dev/zero | curl -sk --oauth2-bearer {} -X POST -T - '{url}'", token.trim());
+    let answer = host.other("sh", &["-c", &push]);
+    assert!(answer.stdout.contains("too little space"), "{answer:?}");
+
+    assert!(wait_until(|| host.data_root().join("registry/uploads").read_dir().unwrap().count() == 0));
+    host.hoist(&["token", "rm", "ci"]).ok();
 }
 
 #[test]
@@ -125,6 +145,48 @@ services:
 }
 
 #[test]
+fn what_runs_stays_in_use_and_owned_when_its_tag_or_the_endpoint_moves() {
+    let team = Team::new(1, 0);
+    let ci = team.user("ci", "shop");
+    let bea = team.user("bea", "billing");
+    let file = format!("services: {{web: {{image: '{ENDPOINT}/shop/web:1', init: true, command: /bin/sleep 1000}}}}");
+    push_release(&ci, "shop/web:1", "old");
+    ci.up(&file).ok();
+
+    push_release(&ci, "shop/web:1", "new");
+    let earlier = ci.hoist("registry ls --format '{{.Tag}} {{.InUse}} {{.Digest}}'").ok();
+    let earlier = earlier.lines().find_map(|line| line.strip_prefix("<none> true ")).unwrap();
+    ci.is_refused(&format!("registry rm shop/web@{earlier}"), "force");
+    ci.hoist("up -d").ok();
+    assert_eq!(ci.hoist("compose exec -T web /bin/cat /release").ok(), "new\n");
+
+    team.write("access.yaml", &RULES.replace("endpoint: 10.213.0.1", "endpoint: hoist.localhost"));
+    assert!(team.m1("access rules access.yaml").stderr.contains("can no longer be pulled"));
+    assert_eq!(ci.hoist("registry prune --keep 0").ok(), "");
+    bea.write("compose.yaml", &file);
+    bea.is_refused("compose run --rm -T web /bin/cat /release", "projects.billing.external");
+}
+
+#[test]
+fn an_upload_goes_on_after_a_broken_chunk() {
+    let team = Team::new(1, 0);
+    let ci = team.user("ci", "shop");
+    let ask = |flags: &str, path: &str| {
+        let shown = "-o /dev/null -w '%{http_code} %header{range} %header{location}'";
+        ci.sh(&format!("curl -sk --oauth2-bearer $HOIST_TOKEN {shown} {flags} 'https://{ENDPOINT}{path}'")).stdout
+    };
+    let digest = ci.sh("head -c 2000 /dev/urandom >blob; split -b 1000 blob; sha256sum blob").ok();
+
+    let upload = ask("-X POST", "/v2/shop/web/blobs/uploads/");
+    let upload = upload.rsplit(' ').next().unwrap();
+    assert!(ask("-X PATCH -T xaa", upload).starts_with("202 0-999"));
+    ask("-X PATCH -H content-length:1000 --data-binary '' --max-time 2", upload);
+
+    assert!(wait_until(|| ask("", upload).starts_with("204 0-999")));
+    assert!(ask("-T xab", &format!("{upload}?digest=sha256:{}", &digest[..64])).starts_with("201"));
+}
+
+#[test]
 fn another_project_can_neither_list_nor_read_nor_mount() {
     let team = Team::new(1, 0);
     let ci = team.user("ci", "shop");
@@ -142,6 +204,7 @@ fn another_project_can_neither_list_nor_read_nor_mount() {
             assert_eq!(outsider.status("GET", &format!("/v2/shop/web/{path}")), "403", "{path}");
         }
     }
+    assert_eq!(bea.status("GET", "/v2/billing/%2E%2E/shop/web/tags/list"), "400");
     assert_eq!(bea.hoist("registry ls -q").ok(), "billing/api:1\n");
     bea.is_refused("registry rm shop/web:1", "projects.shop.deploy");
     bea.hoist("registry prune --keep 0").ok();

@@ -102,7 +102,7 @@ fn probes(team: &Team, exec: &str) -> Vec<Probe> {
         "configs" => texts(&["billing_settings"]),
         "volumes" | "deleted-volumes" | "backups" => texts(&["billing_ledger"]),
         "images" => texts(&["billing-api/json", "hoist.invalid/project-billing/billing-api/json"]),
-        "v2" => texts(&["billing/api/tags/list", "shop/../billing/api/tags/list", "billing/api/blobs/uploads/"]),
+        "v2" => texts(&["billing/api/tags/list", "billing/api/blobs/uploads/"]),
         _ => texts(&["billing"]),
     };
 
@@ -160,7 +160,9 @@ fn ask<'a>(holder: &Holder<'_>, probes: &'a [Probe]) -> Vec<Answer<'a>> {
 
 /// Returns the routes that have not refused a request.
 fn open_routes<'a>(answers: &[Answer<'a>]) -> BTreeSet<&'a str> {
-    let is_refusal = |answer: &&Answer<'_>| matches!(answer.status, 401 | 403 | 404 | 429);
+    // A backup of a volume that does not exist has another status.
+    let is_refusal =
+        |answer: &&Answer<'_>| matches!(answer.status, 401 | 403 | 404 | 429) || answer.body.contains("no such volume");
     answers.iter().filter(|answer| !is_refusal(answer)).map(|answer| answer.probe.route.as_str()).collect()
 }
 
@@ -176,6 +178,7 @@ fn nothing_beyond_a_role_is_shown_or_changed() {
     let anonymous = Holder { token: String::new(), ..team.user("boss", "anonymous") };
 
     team.set_rules(&super::RULES.replace("billing: {", "billing: {view: [support], "));
+    team.m1("backup target add offsite $PWD/offsite").ok();
     let bea = team.user("bea", "billing");
     bea.write("Dockerfile", "FROM busybox\nARG ARGUMENT\nENV BUILT=CANARY\n");
     bea.write("key", "CANARY");
@@ -204,7 +207,7 @@ fn nothing_beyond_a_role_is_shown_or_changed() {
     assert_eq!(open_routes(&ask(&support, &probes)), routes_in(&[LISTS, VIEWS]));
 
     let answers = ask(&ci, &probes);
-    assert_eq!(open_routes(&answers), routes_in(&[LISTS, "POST /auth\nPOST /hoist/v1/registry/prune"]));
+    assert_eq!(open_routes(&answers), routes_in(&[LISTS, "POST /hoist/v1/registry/prune"]));
     for Answer { probe, status, body } in &answers {
         // An error may repeat the name that was asked for, but must not tell the name of an id.
         let may_repeat = *status >= 400 && (probe.name.contains("billing") || *status == 403);

@@ -26,7 +26,7 @@ use hoist_docker::{
 };
 use hoist_proto::{
     id::ContainerId,
-    spec::{ContainerSpec, MountKind, NetworkSpec, PullPolicy, SentFiles, UpOptions},
+    spec::{ContainerSpec, MountKind, NetworkSpec, PullPolicy, SentFiles, UpOptions, project_image_name},
 };
 use serde_json::json;
 
@@ -74,6 +74,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
     let mut container = overlay(flags, over, &made)?;
     if container.pull == PullPolicy::Always && (service.image.is_none() || built.contains(&container.image)) {
         container.pull = PullPolicy::Missing;
+    }
+    if !built.contains(&container.image) {
+        container.image = image_in_use(context, &project, container.image).await;
     }
     if args.dry_run {
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
@@ -332,6 +335,21 @@ async fn ensure_volumes(context: &Context, made: &OneOffContainer) -> Result<(),
 }
 
 /// Creates one of the project's networks if no service has done so yet.
+/// Returns the name under which the project runs an image that it builds. A user with the role `deploy` has built it
+/// under another name than an admin would, and a migration must have the code that is running.
+async fn image_in_use(context: &Context, project: &Project, image: String) -> String {
+    let mut services = project.services.values().chain(project.disabled_services.values());
+    if !services.any(|service| service.build.is_some() && project.image_of(service) == image) {
+        return image;
+    }
+
+    let own = project_image_name(&project.name, &image);
+    let records = project::records(context, &project.name).await.unwrap_or_default();
+    let is_running =
+        records.iter().flat_map(|records| &records.services).any(|one| one.spec.task.container.image == own);
+    if is_running && context.client.get(format!("/images/{own}/json")).done().await.is_ok() { own } else { image }
+}
+
 async fn ensure_network(context: &Context, network: &NetworkSpec) -> Result<(), Failure> {
     match context.client.get(format!("/networks/{}", path_segment(&network.name))).done().await {
         Err(error) if error.status() == Some(404) => {}

@@ -7,13 +7,16 @@ use hoist_proto::{
     spec::{
         BackupPolicy, ContainerSpec, DeviceRequest, ExclusiveTasks, FileContent, FileMount, LifecycleHook, Logging,
         Mount, MountKind, NamespaceMode, Namespaces, NetworkAttachment, NetworkMode, PlacementStrategy, PortRange,
-        PortSpec, RebalancePolicy, ResourceKind, Resources, Route, SeccompChoice, Security, Ulimit, VolumeMove,
-        VolumePolicy,
+        PortSpec, RebalancePolicy, ResourceKind, Resources, Route, SeccompChoice, Security, SentFiles, Ulimit,
+        VolumeMove, VolumePolicy,
     },
 };
 
 use super::Review;
-use crate::control::jobs::{ALLOWED_ULIMITS, DEFAULT_CPU_SHARES, LOCAL_LOG_DRIVERS};
+use crate::{
+    control::jobs::{ALLOWED_ULIMITS, DEFAULT_CPU_SHARES, LOCAL_LOG_DRIVERS},
+    revisions,
+};
 
 /// Docker's defaults, which `cap_add` may bring back after `cap_drop: [ALL]`.
 const DEFAULT_CAPABILITIES: [&str; 14] = [
@@ -174,10 +177,19 @@ impl Review<'_> {
 
     pub(super) fn images(&mut self, spec: &ContainerSpec) {
         for name in std::iter::once(spec.image.as_str()).chain(spec.mounts.iter().filter_map(Mount::image)) {
-            if let Err(refusal) = self.confinement.check_image_name(name) {
+            if let Err(refusal) = self.confinement.check_image_name(name)
+                && !self.has_sent_files(name)
+            {
                 self.refuse(refusal);
             }
         }
+    }
+
+    /// Returns whether an admin has sent these files for the project. Their name does not say so.
+    fn has_sent_files(&self, image: &str) -> bool {
+        let specs = self.services_before().chain(revisions::restorable(self.tables, &self.confinement.project));
+        let mut mounted = specs.flat_map(|spec| &spec.task.container.mounts).filter_map(Mount::image);
+        image.starts_with(SentFiles::REPOSITORY) && mounted.any(|name| name == image)
     }
 
     pub(super) fn labels(&mut self, labels: &BTreeMap<String, String>) {

@@ -193,7 +193,7 @@ impl Review<'_> {
             .find_map(|other| is_named_like(spec, other).or_else(|| is_named_like(other, spec)));
 
         if let Some(name) = taken {
-            let what = format!("container {name}, which another project has,");
+            let what = format!("container {name}, which is a name of another project's service,");
             self.refuse(self.confinement.needs_change(&what, "choose another name"));
         }
     }

@@ -68,14 +68,15 @@ impl<'a> Review<'a> {
         desired.files.iter().filter(|file| !file.external).for_each(|file| self.labels(&file.labels));
     }
 
+    pub(super) fn services_before(&self) -> impl Iterator<Item = &'a ServiceSpec> + use<'a> {
+        self.tables.services().by(RecordIndex::Project, &self.confinement.project).map(|service| &service.spec)
+    }
+
     /// Returns the project's services as they are once the plan is written.
     pub(super) fn services(&self) -> impl Iterator<Item = &'a ServiceSpec> + use<'a> {
         let planned = self.planned;
-        let stored = self.tables.services().by(RecordIndex::Project, &self.confinement.project);
-        let kept: Vec<_> = stored
-            .map(|service| &service.spec)
-            .filter(|spec| planned.iter().all(|new| new.name != spec.name))
-            .collect();
+        let kept: Vec<_> =
+            self.services_before().filter(|spec| planned.iter().all(|new| new.name != spec.name)).collect();
 
         kept.into_iter().chain(planned.iter().copied()).filter(|spec| spec.lifecycle != ServiceLifecycle::Removed)
     }

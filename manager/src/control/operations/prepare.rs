@@ -37,6 +37,8 @@ pub(super) struct PreparedUpRequest {
     /// The images that no pull may replace: those just built or recent enough, and those whose default name refers to no
     /// registry.
     local: BTreeSet<String>,
+    /// The images of the cluster's own registry whose tags are looked up again, as that costs nothing.
+    pushed: BTreeSet<String>,
     /// Warnings about keys that have no effect, by service.
     ignored_keys: BTreeMap<String, Vec<String>>,
 }
@@ -168,6 +170,7 @@ impl ControlApi {
         if options.pull.is_none() {
             local.extend(self.recent_images(&project).await);
         }
+        let pushed = self.pushed_images_of(&project, &options, &desired);
         let ignored_keys = project.ignored_keys();
         Ok(PreparedUpRequest {
             desired,
@@ -176,8 +179,25 @@ impl ControlApi {
             credentials: request.credentials,
             buildable,
             local,
+            pushed,
             ignored_keys,
         })
+    }
+
+    /// Returns the images of the cluster's registry for which nothing else says when a new one is taken.
+    fn pushed_images_of(&self, project: &Project, options: &UpOptions, desired: &DesiredProject) -> BTreeSet<String> {
+        let access = self.access().filter(|_| options.pull.is_none() && !options.no_recreate);
+        let Some(domain) = access.as_ref().and_then(|access| access.rules.registry_domain()) else {
+            return BTreeSet::new();
+        };
+
+        let has_no_policy = |key: &String| {
+            project.services.get(key).is_some_and(|one| one.pull_policy().is_none() && one.build.is_none())
+        };
+        let services =
+            desired.services.iter().filter(|service| service.spec.follow.is_none() && has_no_policy(&service.key));
+        let images = services.map(|service| &service.spec.task.container.image);
+        images.filter(|image| image.split('/').next() == Some(domain)).cloned().collect()
     }
 
     /// Returns the images that are younger than the intervals of their pull policies, such as `weekly`.
@@ -327,6 +347,9 @@ impl ControlApi {
                     .view(|tables| is_cluster(tables) && tables.services().named(&service.spec.name).is_some());
             let policy = match prepared.options.pull.unwrap_or(container.pull) {
                 PullPolicy::Always if only_scales || prepared.local.contains(&container.image) => PullPolicy::Missing,
+                _ if prepared.pushed.contains(&container.image) && !prepared.local.contains(&container.image) => {
+                    PullPolicy::Always
+                }
                 policy => policy,
             };
             let made = made.contains(service.key.as_str());
@@ -351,9 +374,10 @@ impl ControlApi {
         });
         let mut problems = Vec::new();
         for (image, fetched) in join_all(fetches).await {
+            let may_be_local = prepared.buildable.contains(&image) || prepared.pushed.contains(&image);
             match fetched {
                 Ok(id) => drop(prepared.known.images.insert(image, id)),
-                Err(error) if prepared.buildable.contains(&image) && prepared.known.images.contains_key(&image) => {
+                Err(error) if may_be_local && prepared.known.images.contains_key(&image) => {
                     let message = format!("using the local image {image}, as it cannot be pulled: {error}");
                     let _ = events.send(ProjectEvent::Warning { message }).await;
                 }
