@@ -1,6 +1,7 @@
 //! Chooses where each image of a task comes from.
 //!
-//! An image that no registry has only comes from other nodes, and so does one in the cluster's own registry. Any other comes from the first of these that works:
+//! An image that no registry has only comes from other nodes, and so does one in the cluster's own registry. Any other
+//! comes from the first of these that works:
 //!
 //! 1. a node that has exactly the image of the task's definition;
 //! 2. the registry;

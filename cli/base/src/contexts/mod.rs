@@ -2,8 +2,8 @@
 //! them.
 //!
 //! A context is defined in `contexts/meta/<sha256 of the name>/meta.json`, and its certificates are in
-//! `contexts/tls/<the same>/docker/`, or its token in `hoist/` beside that. The current context is not shared, because `docker` and `hoist` usually connect
-//! to different daemons.
+//! `contexts/tls/<the same>/docker/`, or its token in `hoist/` beside that. The current context is not shared, because
+//! `docker` and `hoist` usually connect to different daemons.
 
 mod archive;
 mod store;
