@@ -43,6 +43,7 @@ fn every_command_has_help_with_an_example() {
     let mut without = Vec::new();
     for command in listed(&["--help"]) {
         let nouns = [
+            "access",
             "builder",
             "checkpoint",
             "config",
@@ -55,11 +56,13 @@ fn every_command_has_help_with_an_example() {
             "manifest",
             "network",
             "node",
+            "registry",
             "secret",
             "service",
             "stack",
             "swarm",
             "system",
+            "token",
             "volume",
         ];
         if nouns.contains(&command.as_str()) {

@@ -55,6 +55,26 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
         says: &["hoist compose history", "hoist compose rollback"],
         typed: At(rollback),
     },
+    UsageTableRow {
+        to: "let colleagues and CI deploy without root",
+        says: &["hoist access rules access.yaml", "hoist access show", "hoist token create ci", "token ls", "token rm"],
+        typed: At(access),
+    },
+    UsageTableRow {
+        to: "use a token",
+        says: &["HOIST_TOKEN=… hoist up -d", "hoist context login prod < token"],
+        typed: At(token),
+    },
+    UsageTableRow {
+        to: "see who has changed what, and what was refused",
+        says: &["hoist audit --project shop --since 7d"],
+        typed: At(audit),
+    },
+    UsageTableRow {
+        to: "manage the images that were pushed to the cluster",
+        says: &["hoist registry ls", "rm", "prune"],
+        typed: At(pushed_images),
+    },
     UsageTableRow { to: "be told about problems", says: &["hoist notify add ops URL"], typed: At(notify) },
     UsageTableRow {
         to: "see where a project's data is, or undo `down -v`",
@@ -369,6 +389,38 @@ fn rollback(person: &ShellUser<'_>, says: &[&str]) {
     person.types(says[1]).ok();
     assert!(!person.types("hoist compose exec -T web env").ok().contains("RELEASE"));
     person.types("hoist down -v").ok();
+}
+
+fn access(person: &ShellUser<'_>, says: &[&str]) {
+    let rules = "{endpoint: '127.0.0.1:2378', registry: true, projects: {shop: {deploy: [ci]}}}";
+    person.host.write("project/access.yaml", rules);
+    person.types(says[0]).ok();
+    assert!(person.types(says[1]).ok().contains("admin"));
+
+    person.types(says[2]).ok();
+    assert!(person.types(&format!("hoist {}", says[3])).ok().contains(" ci "));
+    person.types(&format!("hoist {} ci && {} >../token", says[4], says[2])).ok();
+}
+
+fn token(person: &ShellUser<'_>, says: &[&str]) {
+    person.host.write("shop/compose.yaml", "services: {web: {image: busybox, init: true, command: sleep 1000}}");
+    person.types(&format!("cd ../shop; {}", says[0].replace('…', "$(cat ../token)"))).ok();
+    person.types(&format!("cd ..; {} && hoist -c prod compose -p shop down && hoist context rm prod", says[1])).ok();
+}
+
+fn audit(person: &ShellUser<'_>, says: &[&str]) {
+    let entries = person.types(says[0]).ok();
+    assert!(entries.lines().any(|line| line.contains(" ci ") && line.contains("was brought up")), "{entries}");
+}
+
+fn pushed_images(person: &ShellUser<'_>, says: &[&str]) {
+    let image = "127.0.0.1:2378/shop/web:1";
+    person.types(&format!("hoist tag busybox {image} && hoist push {image} && hoist rmi {image}")).ok();
+
+    assert!(person.types(says[0]).ok().contains("shop/web"));
+    assert_eq!(person.types(&format!("hoist registry {}", says[2])).ok(), "");
+    assert_eq!(person.types(&format!("hoist registry {} shop/web:1", says[1])).ok(), "shop/web:1\n");
+    person.types("echo {} | hoist access rules -").ok();
 }
 
 fn notify(person: &ShellUser<'_>, says: &[&str]) {
