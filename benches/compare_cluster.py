@@ -1,11 +1,13 @@
 """The groups "services", "failover" and "overlay" of benches/compare: clusters beside Docker's Swarm."""
 
-import json, os, re, shutil, subprocess, sys, tempfile, time
+import json, os, re, subprocess, tempfile, time
 
 import compare_peers as peers
+import compare_tools as tools
 
 MANAGERS = 3
 TASKS = 12
+SWARM_PROGRAMS = ["dockerd", "docker", "nsenter", "hostname"]
 # Programs that end at once, so that what is measured is the engines' own work.
 SLEEPER = ["--no-resolve-image", "--stop-signal", "SIGKILL"]
 
@@ -94,7 +96,7 @@ class ClusterGroups:
     def failover(self):
         """Three managers with tasks: the leader's machine loses its power."""
         self.lose_leaders("hoist", self.lab(MANAGERS), rounds=3)
-        if not self.options.alone and shutil.which("dockerd"):
+        if not self.options.alone and tools.installed("Docker's Swarm", *SWARM_PROGRAMS):
             self.lose_leaders("docker", self.docker_machines(MANAGERS), rounds=1)
 
     def lose_leaders(self, subject, cluster, rounds):
@@ -213,8 +215,6 @@ class ClusterGroups:
 
     def overlay(self):
         """Containers on two machines, beside the same path made by hand between the same machines."""
-        if not shutil.which("iperf3"):
-            return print("iperf3 is not installed: overlay left out", file=sys.stderr)
         nodes, end = self.lab(2)
         seconds = str(self.options.traffic_seconds)
         server = None

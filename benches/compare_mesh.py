@@ -4,11 +4,12 @@ Needs iperf3. Swarm's mesh needs a kernel with IPVS and the machine's net.ipv4.i
 encrypted networks need IPsec. A path of Swarm that carries no traffic is left out and named.
 """
 
-import json, shutil, subprocess, sys
+import json, subprocess, sys
 from collections.abc import Callable
 
+import compare_tools as tools
 from compare_base import GroupBase, seconds_until
-from compare_cluster import Node
+from compare_cluster import SWARM_PROGRAMS, Node
 
 PORT = "5201"
 # The nodes, and what removes them.
@@ -21,10 +22,8 @@ class MeshGroup(GroupBase):
     iperf_tar: Callable[[], str]
 
     def mesh(self) -> None:
-        if not shutil.which("iperf3"):
-            return print("iperf3 is not installed: mesh left out", file=sys.stderr)
         self.measure_paths("hoist", self.lab(2))
-        if not self.options.alone and shutil.which("dockerd"):
+        if not self.options.alone and tools.installed("Docker's Swarm", *SWARM_PROGRAMS):
             self.measure_paths("docker", self.docker_machines(2))
 
     def measure_paths(self, subject: str, cluster: Cluster) -> None:

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import compare_peers as peers
+import compare_tools as tools
 from compare_base import GroupBase, host_program, seconds_until
 from compare_routes import HOST, SITE, nginx_settings
 
@@ -25,7 +26,8 @@ class ReleaseGroups(GroupBase):
         return self.sh(*argv, *arguments, env=env or engine.env)
 
     def both(self) -> list[Any]:
-        return [engine for engine in self.engines if engine.name in ("hoist", "docker")]
+        has_compose = lambda engine: engine.name == "hoist" or engine.name == "docker" and tools.installed("Docker's Compose", peers.compose()[0])
+        return list(filter(has_compose, self.engines))
 
     def probes(self) -> None:
         """Twenty web servers are checked ten times a second each. Docker cannot keep up, so its checks are counted."""
@@ -53,8 +55,8 @@ class ReleaseGroups(GroupBase):
         # Both clients take no options for ssh.
         ssh = self.write("ssh/ssh", f'#!/bin/sh\nexec /usr/bin/ssh -i {key} -o StrictHostKeyChecking=no -o UserKnownHostsFile={key}.hosts "$@"\n')
         os.chmod(ssh, 0o755)
-        environments = {}
-        for port, engine in enumerate(self.both(), 2201):
+        engines, environments = self.both(), {}
+        for port, engine in enumerate(engines, 2201):
             variables = " ".join(f"{name}={engine.env[name]}" for name in ("HOIST_HOST", "DOCKER_HOST") if name in engine.env)
             remote = f"env {variables} {self.sh('which', engine.argv[0])} system dial-stdio"
             settings = f"ListenAddress 127.0.0.1:{port}\nHostKey {key}\nAuthorizedKeysFile {key}.pub\nStrictModes no\nPidFile none\nUsePAM yes\nForceCommand {remote}\n"
@@ -63,12 +65,12 @@ class ReleaseGroups(GroupBase):
             address = f"ssh://root@127.0.0.1:{port}"
             environments[engine.name] = {**engine.env, "PATH": f"{self.work}/ssh:{os.environ['PATH']}", "HOIST_HOST": address, "DOCKER_HOST": address}
         for number in range(6):
-            for engine in self.both():
+            for engine in engines:
                 begin = time.perf_counter()
                 self.run_compose(engine, "-f", path, "up", "-d", env=environments[engine.name])
                 if number:
                     self.table.add("unchanged up over SSH", engine.name, (time.perf_counter() - begin) * 1000)
-        for engine in self.both():
+        for engine in engines:
             self.run_compose(engine, "-f", path, "down")
 
     def autoscale(self) -> None:

@@ -5,6 +5,7 @@ Needs Debian's slurmctld, slurmd and munge. Slurm confines nothing here, and is 
 
 import os, socket, subprocess, time
 
+import compare_tools as tools
 from compare_base import GroupBase, seconds_until
 
 ARRAY_SIZE = 1000
@@ -49,7 +50,9 @@ PartitionName=all Nodes=ALL Default=YES
     def slurm(self) -> None:
         hoist = self.engines[0]
         hoist.run("queue", "rules", self.write("rules.yaml", "partitions: [{name: all, node_files: true}]\n"))
-        subjects = {"hoist": (hoist.argv, hoist.env), "slurm": ([], self.start_slurm())}
+        subjects = {"hoist": (hoist.argv, hoist.env)}
+        if tools.installed("Slurm", "munged", "slurmctld", "slurmd", "sinfo", "sbatch", "scancel"):
+            subjects["slurm"] = ([], self.start_slurm())
         script = self.write("jobs/job.sh", "#!/bin/sh\n#SBATCH --output=/dev/null\necho >>lines\n")
         directory, lines = os.path.dirname(script), f"{self.work}/jobs/lines"
         for name, (argv, env) in subjects.items():
