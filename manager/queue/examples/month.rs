@@ -168,6 +168,7 @@ fn month(setup: &SimulationOptions, shapes: &[JobShape]) -> Vec<SimulatedJob> {
             SimulatedJob {
                 waiting: WaitingJob {
                     id: 0,
+                    count: 1,
                     account: Account { user: format!("u{user}"), project: Some(format!("p{}", user % 12)) },
                     priority: 0,
                     submitted: dice.below(MONTH_MILLIS),

@@ -13,7 +13,7 @@ use crate::{Account, JobShape, Millis, NO_END_TIME, NodeBooking, NodeInventory, 
 
 /// The maximum number of jobs per partition whose start is predicted. Predictions for later jobs would be too uncertain
 /// to be worth the time.
-const MAX_FORECAST_JOBS: usize = 500;
+pub(crate) const MAX_FORECAST_JOBS: usize = 500;
 
 /// A job that waits until others have ended.
 pub(crate) struct ForecastJob<'a> {

@@ -57,10 +57,13 @@ pub enum TaskSpread {
     WholeNodes,
 }
 
-/// A waiting job. `I` is the type of its id.
+/// A waiting job, or several that differ only in their ids. `I` is the type of an id.
 #[derive(Debug, Clone)]
 pub struct WaitingJob<I> {
+    /// The id of the first job.
     pub id: I,
+    /// The number of jobs; at least one.
+    pub count: u32,
     pub account: Account,
     /// Jobs with a higher priority come first.
     pub priority: i32,

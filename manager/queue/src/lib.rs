@@ -4,6 +4,7 @@
 //! - [`NodeInventory`] contains the nodes with their resources and devices; [`WaitingJob`] and [`RunningJob`] are the jobs.
 //! - [`plan()`] makes one pass: it sorts the waiting jobs by priority and fair share, starts those that fit, fills gaps
 //!   with jobs that delay none of those ahead of them, and chooses the jobs that are preempted by more important ones.
+//!   [`plan_with_arrays`] takes the like jobs of an array as one entry.
 //! - [`QueuePlan`] gives the reason why each pending job is waiting, and its expected start time.
 //! - [`JobCost`] is what a job keeps from others, which counts against its [`Quotas`].
 //! - [`DecayingUsage`] is the past usage of an account, which counts less over time.
@@ -40,7 +41,7 @@ pub use hoist_proto::spec::JobStanding;
 pub use job::{ArrayLimit, JobShape, NodePlacement, RunningJob, TaskSpread, WaitingJob};
 pub use lab::{Node, NodeInventory};
 pub use machine::{DeviceCandidates, DeviceDemand, DevicePick, NodeDevices};
-pub use pass::plan;
+pub use pass::{plan, plan_with_arrays};
 pub use place::{UnsatisfiableRequest, why_unsatisfiable};
 pub use plan::{GIVEN_WAY_REASON, PassInput, PendingEntry, PendingReason, PlannedStart, QueuePlan};
 pub use policy::{NodeBooking, Partition, Preemption, QueuePolicy};

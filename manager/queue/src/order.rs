@@ -3,12 +3,12 @@
 //! The project that has used the least of its share comes first, and within a project, the user who has used the least.
 //! Each job that is placed in the order counts as usage, so that users also take turns within one pass.
 
-use std::{
-    cmp::{Ordering, Reverse},
-    collections::{BTreeMap, BinaryHeap, HashMap, VecDeque},
-};
+mod turns;
 
-use crate::{Account, AccountUsages, JobShape, Millis, NodeInventory, PassInput, Preemption, QueuePolicy, WaitingJob};
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use self::turns::FairTurns;
+use crate::{JobShape, Millis, NodeInventory, PassInput, Preemption, QueuePolicy, WaitingJob};
 
 /// The assumed duration of a job without a time limit.
 const ASSUMED_JOB_DURATION: Millis = 3_600_000;
@@ -27,27 +27,24 @@ pub(crate) fn aged_priority<I>(job: &WaitingJob<I>, now: Millis, policy: &QueueP
     job.priority.saturating_add(i32::try_from(steps).unwrap_or(i32::MAX).min(policy.aging_steps))
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct FairShareKey {
-    used: f64,
-    share: f64,
-    first: Millis,
-    place: usize,
+/// One of the jobs that an entry of [`PassInput::waiting`] stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct QueuePosition {
+    /// The index of the entry.
+    pub(crate) place: usize,
+    /// The number of the entry's jobs before this one.
+    pub(crate) offset: u32,
 }
 
-impl Eq for FairShareKey {}
+/// Receives the waiting jobs in the order in which they should start.
+pub(crate) trait QueueVisitor {
+    fn consider(&mut self, at: QueuePosition);
 
-impl PartialOrd for FairShareKey {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
+    /// Returns for how many jobs of an entry, from this one on, the outcome is known until another job is considered.
+    fn decided(&self, at: QueuePosition) -> u32;
 
-impl Ord for FairShareKey {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let (ours, theirs) = (self.used / self.share, other.used / other.share);
-        ours.total_cmp(&theirs).then(self.first.cmp(&other.first)).then(self.place.cmp(&other.place))
-    }
+    /// Takes jobs whose outcome is known. Such jobs of different entries come in any order.
+    fn skip(&mut self, at: QueuePosition, count: u32);
 }
 
 /// What counts before the fair share, the most important first.
@@ -59,21 +56,13 @@ struct QueueLevel {
     aged: i32,
 }
 
-struct UserQueue<'a> {
-    account: &'a Account,
-    jobs: VecDeque<usize>,
-    charged: f64,
-}
-
-struct ProjectQueue<'a> {
-    heap: BinaryHeap<Reverse<FairShareKey>>,
-    users: Vec<UserQueue<'a>>,
-}
-
-/// Returns the indices of the regular or of the preemptible waiting jobs, in the order in which they should start.
-pub(crate) fn order<I>(input: &PassInput<'_, I>, preemptible: bool) -> Vec<usize> {
+/// Visits the regular or the preemptible waiting jobs.
+pub(crate) fn visit_in_order<I>(input: &PassInput<'_, I>, preemptible: bool, visitor: &mut dyn QueueVisitor) {
     let PassInput { waiting, usages, now, policy, .. } = *input;
     let weights: Vec<f64> = input.shapes.iter().map(|shape| weight(shape, &input.lab)).collect();
+    // Sums of whole numbers are exact, whether jobs are added one by one or all at once.
+    let cost = |job: &WaitingJob<I>| weights[job.shape] * job.limit.unwrap_or(ASSUMED_JOB_DURATION) as f64;
+    let costs: Vec<f64> = waiting.iter().map(|job| cost(job).round().max(1.0)).collect();
 
     let mut levels: BTreeMap<Reverse<QueueLevel>, Vec<usize>> = BTreeMap::new();
     for (place, job) in waiting.iter().enumerate().filter(|(_, job)| job.preemptible == preemptible) {
@@ -88,78 +77,28 @@ pub(crate) fn order<I>(input: &PassInput<'_, I>, preemptible: bool) -> Vec<usize
         let level = QueueLevel { is_given_way: job.is_given_way, partition: partition.priority, rank, aged };
         levels.entry(Reverse(level)).or_default().push(place);
     }
-    let mut ordered = Vec::with_capacity(waiting.len());
+
     // The usage that was added in this pass, for all priorities.
     let mut usages = usages.clone();
     for (_, mut places) in levels {
         places.sort_by_key(|place| (waiting[*place].submitted, *place));
         if policy.fair {
-            take_turns(waiting, &weights, &mut usages, &places, &mut ordered);
+            FairTurns::new(&places, waiting, &costs, &usages).visit(visitor, &mut usages);
         } else {
-            ordered.extend(places);
+            places.into_iter().for_each(|place| visit_entry(place, waiting[place].count, visitor));
         }
     }
-    ordered
 }
 
-fn take_turns<I>(
-    waiting: &[WaitingJob<I>],
-    weights: &[f64],
-    usages: &mut AccountUsages,
-    places: &[usize],
-    ordered: &mut Vec<usize>,
-) {
-    // Most jobs belong to few accounts, so look up each account's name only once.
-    let mut by_account: HashMap<&Account, VecDeque<usize>> = HashMap::new();
-    for place in places {
-        by_account.entry(&waiting[*place].account).or_default().push_back(*place);
-    }
-    let mut groups: BTreeMap<Option<&String>, BTreeMap<&Account, VecDeque<usize>>> = BTreeMap::new();
-    for (account, jobs) in by_account {
-        groups.entry(account.project.as_ref()).or_default().insert(account, jobs);
-    }
-    let mut projects: Vec<ProjectQueue<'_>> = Vec::new();
-    let mut heap = BinaryHeap::new();
-    let first_of = |jobs: &VecDeque<usize>| jobs.front().map_or(Millis::MAX, |place| waiting[*place].submitted);
-    for (name, members) in groups {
-        let mut project = ProjectQueue { heap: BinaryHeap::new(), users: Vec::new() };
-        let mut first = Millis::MAX;
-        for (account, jobs) in members {
-            let (used, share) = usages.of_user(account);
-            first = first.min(first_of(&jobs));
-            project.heap.push(Reverse(FairShareKey {
-                used,
-                share,
-                first: first_of(&jobs),
-                place: project.users.len(),
-            }));
-            project.users.push(UserQueue { account, jobs, charged: 0.0 });
+fn visit_entry(place: usize, count: u32, visitor: &mut dyn QueueVisitor) {
+    let mut at = QueuePosition { place, offset: 0 };
+
+    while at.offset < count {
+        let decided = visitor.decided(at);
+        match decided {
+            0 => visitor.consider(at),
+            _ => visitor.skip(at, decided),
         }
-        let (used, share) = usages.of_project(name);
-        heap.push(Reverse(FairShareKey { used, share, first, place: projects.len() }));
-        projects.push(project);
-    }
-    while let Some(Reverse(mut project_key)) = heap.pop() {
-        let project = &mut projects[project_key.place];
-        let Some(Reverse(mut key)) = project.heap.pop() else { continue };
-        let user = &mut project.users[key.place];
-        let Some(place) = user.jobs.pop_front() else { continue };
-        ordered.push(place);
-        let job = &waiting[place];
-        let cost = weights[job.shape] * job.limit.unwrap_or(ASSUMED_JOB_DURATION) as f64;
-        user.charged += cost;
-        key.used += cost;
-        project_key.used += cost;
-        if !user.jobs.is_empty() {
-            key.first = first_of(&user.jobs);
-            project.heap.push(Reverse(key));
-        }
-        if let Some(Reverse(next)) = project.heap.peek() {
-            project_key.first = next.first;
-            heap.push(Reverse(project_key));
-        }
-    }
-    for user in projects.iter().flat_map(|project| &project.users) {
-        usages.add(user.account, user.charged);
+        at.offset += decided.max(1);
     }
 }

@@ -5,6 +5,7 @@
 
 mod give_way;
 mod over_quota;
+mod round;
 
 use std::{
     cell::Cell,
@@ -12,13 +13,15 @@ use std::{
     hash::Hash,
 };
 
-use self::over_quota::{QuotaRefusal, QuotaReservation, QuotaWaiter};
+use self::{
+    over_quota::{QuotaRefusal, QuotaReservation, QuotaWaiter},
+    round::{Round, RoundMembers, RoundStay, join_stays},
+};
 use crate::{
     Account, JobCost, JobShape, JobStanding, Millis, NO_END_TIME, NodePlacement, PassInput, PendingEntry,
     PendingReason, PlannedStart, QueuePlan, WaitingJob,
     forecast::{ForecastJob, forecast},
     ledger::{JobQuotas, QuotaHolder, QuotaLedger},
-    order::order,
     outlook::ResourceOutlook,
     place::{BackfillReservation, PlacementRules},
     preempt::PreemptionVictims,
@@ -44,6 +47,7 @@ struct RunningState<'a> {
 
 /// The waiting job that is being considered.
 struct Applicant<'a, I> {
+    id: I,
     job: &'a WaitingJob<I>,
     shape: &'a JobShape,
     /// Empty for a job that asks for a loan.
@@ -84,13 +88,26 @@ struct FailedSearch<I> {
     reason: PendingReason<I>,
 }
 
-/// Plans one pass.
+/// Plans one pass in which each waiting entry is one job.
 pub fn plan<I: Clone + Eq + Hash + Ord>(input: &PassInput<'_, I>) -> QueuePlan<I> {
-    SchedulingPass::new(input).run()
+    plan_with_arrays(input, &|place, _| input.waiting[place].id.clone())
+}
+
+/// Plans one pass. `id_at` returns a job's id from the index of its waiting entry and its offset in that entry.
+///
+/// The decisions are the same as with an entry for each job, but the time does not depend on [`WaitingJob::count`].
+pub fn plan_with_arrays<I: Clone + Eq + Hash + Ord>(
+    input: &PassInput<'_, I>,
+    id_at: &dyn Fn(usize, u32) -> I,
+) -> QueuePlan<I> {
+    SchedulingPass::new(input, id_at).run()
 }
 
 struct SchedulingPass<'a, I> {
     input: &'a PassInput<'a, I>,
+    id_at: &'a dyn Fn(usize, u32) -> I,
+    /// How often a job has changed anything that the outcome of later jobs depends on.
+    changes: u64,
     /// In the order of the input's running jobs.
     running: Vec<RunningState<'a>>,
     outlook: ResourceOutlook,
@@ -111,7 +128,7 @@ struct SchedulingPass<'a, I> {
 }
 
 impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
-    fn new(input: &'a PassInput<'a, I>) -> Self {
+    fn new(input: &'a PassInput<'a, I>, id_at: &'a dyn Fn(usize, u32) -> I) -> Self {
         let mut outlook = ResourceOutlook::new(input.lab.clone());
         let mut ledger = QuotaLedger::default();
         let mut arrays: HashMap<&I, u32> = HashMap::new();
@@ -131,9 +148,10 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         }
         input.running.iter().filter(|job| job.leaving).for_each(|job| outlook.stop(&job.on));
 
-        let stays = Vec::with_capacity(input.waiting.len());
         Self {
             input,
+            id_at,
+            changes: 0,
             running,
             outlook,
             ledger,
@@ -146,7 +164,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
             quota_reservations: HashMap::new(),
             failed: HashMap::new(),
             over_quota: HashMap::new(),
-            out: QueuePlan { starts: Vec::new(), preempt: Vec::new(), stays, standings: Vec::new() },
+            out: QueuePlan { starts: Vec::new(), preempt: Vec::new(), stays: Vec::new(), standings: Vec::new() },
         }
     }
 
@@ -154,34 +172,35 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         let input = self.input;
 
         self.update_standings();
-        let regular = self.round(JobStanding::Regular, order(input, false));
+        let mut regular = self.round(JobStanding::Regular, RoundMembers::Regular);
         if input.policy.forecast {
-            self.forecast(&regular);
+            self.forecast(&mut regular);
         }
 
         // The jobs that have just started may have pushed preemptible ones out of their quotas.
         self.ledger = self.update_standings();
-        let preemptible = self.round(JobStanding::Preemptible, order(input, true));
+        let mut preemptible = self.round(JobStanding::Preemptible, RoundMembers::Preemptible);
 
-        let mut borrowers = Vec::new();
-        for (stay, place) in self.out.stays.split_off(regular.len()).into_iter().zip(preemptible) {
-            match stay.reason {
-                PendingReason::Quota(_) => borrowers.push(place),
-                _ => self.out.stays.push(stay),
-            }
-        }
-        self.round(JobStanding::OnLoan, borrowers);
+        let is_borrower = |stay: &mut RoundStay<I>| matches!(stay.entry.reason, PendingReason::Quota(_));
+        let borrowers: Vec<_> = preemptible.extract_if(.., is_borrower).collect();
+        let on_loan = self.round(JobStanding::OnLoan, RoundMembers::borrowers(&borrowers));
+        self.out.stays = join_stays([regular, preemptible, on_loan].into_iter().flatten());
 
         let kept = input.running.iter().zip(&self.running).filter(|(job, state)| job.preemptible && !state.is_leaving);
         self.out.standings = kept.map(|(job, state)| (job.id.clone(), state.standing)).collect();
         self.out
     }
 
-    /// Considers the waiting jobs with these indices, and returns those that still wait.
-    fn round(&mut self, standing: JobStanding, mut places: Vec<usize>) -> Vec<usize> {
+    /// Considers some of the waiting jobs, and returns those that still wait.
+    fn round(&mut self, standing: JobStanding, members: RoundMembers) -> Vec<RoundStay<I>> {
         let input = self.input;
-        if places.is_empty() {
-            return places;
+        let has_members = match &members {
+            RoundMembers::Regular => input.waiting.iter().any(|job| !job.preemptible),
+            RoundMembers::Preemptible => input.waiting.iter().any(|job| job.preemptible),
+            RoundMembers::Borrowers(borrowers) => !borrowers.is_empty(),
+        };
+        if !has_members {
+            return Vec::new();
         }
 
         self.standing = standing;
@@ -196,22 +215,16 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         self.firsts.clear();
         self.failed.clear();
 
-        places.retain(|place| {
-            let job = &input.waiting[*place];
-            let Err((reason, expected)) = self.consider(job) else { return false };
-            self.out.stays.push(PendingEntry { id: job.id.clone(), reason, expected });
-            true
-        });
-        places
+        Round::run(self, members)
     }
 
-    /// Predicts the starts of the jobs behind the first one. `waits` are the indices of the jobs of the plan's entries.
-    fn forecast(&mut self, waits: &[usize]) {
+    /// Predicts the starts of the jobs behind the first one.
+    fn forecast(&self, stays: &mut [RoundStay<I>]) {
         let input = self.input;
         let mut lines: BTreeMap<usize, Vec<ForecastJob<'_>>> = BTreeMap::new();
-        for (stay, place) in waits.iter().enumerate() {
-            let job = &input.waiting[*place];
-            let PendingEntry { reason, expected, .. } = &self.out.stays[stay];
+        for (stay, RoundStay { at, entry }) in stays.iter().enumerate() {
+            let job = &input.waiting[at.place];
+            let PendingEntry { reason, expected, .. } = entry;
             if matches!((reason, expected), (PendingReason::First(_), Some(_)) | (PendingReason::Behind(_), _)) {
                 let shape = &input.shapes[job.shape];
                 let one = ForecastJob { stay, shape, account: &job.account, limit: job.limit, expected: *expected };
@@ -232,7 +245,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
             answers.extend(forecast(lab, members, input.bookings, line, &releases, input.now));
         }
         for (stay, at) in answers {
-            self.out.stays[stay].expected = Some(at);
+            stays[stay].entry.expected = Some(at);
         }
     }
 
@@ -249,7 +262,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
     }
 
     /// Starts the job, or returns why it waits.
-    fn consider(&mut self, job: &'a WaitingJob<I>) -> Result<(), PendingOutcome<I>> {
+    fn consider(&mut self, job: &'a WaitingJob<I>, id: &I) -> Result<(), PendingOutcome<I>> {
         let input = self.input;
         if let Some(why) = &job.blocked {
             return Err((PendingReason::Blocked(why.clone()), None));
@@ -267,7 +280,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
             JobStanding::OnLoan => JobQuotas::default(),
             _ => JobQuotas::of(input.quotas, &job.account, input.partition_of(job.shape)),
         };
-        let applicant = Applicant { job, shape, quotas, end };
+        let applicant = Applicant { id: id.clone(), job, shape, quotas, end };
         if !quotas.is_empty()
             && let Some(refusal) = self.refusal(&applicant, &JobCost::requested(&input.lab, shape))
         {
@@ -340,29 +353,24 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
     }
 
     fn apply(&mut self, applicant: &Applicant<'a, I>, result: SearchResult<'a, I>) -> Result<(), PendingOutcome<I>> {
-        let Applicant { job, shape, quotas, end } = *applicant;
+        let Applicant { ref id, job, shape, quotas, end } = *applicant;
+        self.changes += 1;
 
         match result {
             SearchResult::Free(mut on) => {
                 let cost = self.allocate(applicant, &mut on);
                 let backfilled = self.firsts.contains_key(&shape.partition);
-                self.out.starts.push(PlannedStart {
-                    id: job.id.clone(),
-                    on,
-                    backfilled,
-                    cost,
-                    standing: self.standing,
-                });
+                self.out.starts.push(PlannedStart { id: id.clone(), on, backfilled, cost, standing: self.standing });
                 Ok(())
             }
             SearchResult::Lent(found) => Err(self.preempt(applicant, found)),
             SearchResult::Outranked(found) => {
-                self.firsts.insert(shape.partition, job.id.clone());
+                self.firsts.insert(shape.partition, id.clone());
                 Err(self.preempt(applicant, found))
             }
             SearchResult::Reserved(why, cost, hold) => {
                 let from = hold.from;
-                self.firsts.insert(shape.partition, job.id.clone());
+                self.firsts.insert(shape.partition, id.clone());
                 self.holds.push(hold);
                 if self.is_overdue(applicant) {
                     self.reserve_quotas(applicant, quotas, &cost, from);

@@ -53,10 +53,12 @@ pub struct PlannedStart<I> {
     pub standing: JobStanding,
 }
 
-/// A job that still waits.
+/// A job that still waits, or consecutive jobs of one [`WaitingJob`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingEntry<I> {
+    /// The id of the first job.
     pub id: I,
+    pub count: u32,
     pub reason: PendingReason<I>,
     /// The job's expected start time, if it can be predicted.
     pub expected: Option<Millis>,

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 //! Tests plans for small clusters, formatted as text.
 
+mod arrays;
 mod quotas;
 
 use std::fmt::Write as _;
@@ -112,6 +113,7 @@ impl QueueFixture {
     fn wait_for(&mut self, id: &str, user: &str, shape: usize, hours: Option<u64>) -> &mut WaitingJob<String> {
         self.waiting.push(WaitingJob {
             id: id.into(),
+            count: 1,
             account: Account { user: user.into(), project: None },
             priority: 0,
             submitted: NOW - HOUR + self.waiting.len() as u64,
@@ -154,8 +156,8 @@ impl QueueFixture {
         self.running.last_mut().unwrap()
     }
 
-    fn plan(&self) -> QueuePlan<String> {
-        plan(&PassInput {
+    fn input(&self) -> PassInput<'_, String> {
+        PassInput {
             now: NOW,
             lab: self.lab.clone(),
             partitions: &self.partitions,
@@ -166,7 +168,11 @@ impl QueueFixture {
             quotas: &self.quotas,
             bookings: &self.bookings,
             policy: &self.policy,
-        })
+        }
+    }
+
+    fn plan(&self) -> QueuePlan<String> {
+        plan(&self.input())
     }
 
     fn text(&self) -> String {
@@ -585,16 +591,5 @@ proptest! {
 }
 
 fn plan_at(bench: &QueueFixture, now: Millis) -> QueuePlan<String> {
-    plan(&PassInput {
-        now,
-        lab: bench.lab.clone(),
-        partitions: &bench.partitions,
-        shapes: &bench.shapes,
-        waiting: &bench.waiting,
-        running: &bench.running,
-        usages: &bench.usages,
-        quotas: &bench.quotas,
-        bookings: &bench.bookings,
-        policy: &bench.policy,
-    })
+    plan(&PassInput { now, ..bench.input() })
 }

@@ -389,6 +389,7 @@ impl QueuePassView {
             let home = home.and_then(|node| self.place_of(node));
             self.waiting.push(WaitingJob {
                 id: label,
+                count: 1,
                 account,
                 priority,
                 submitted,

@@ -149,7 +149,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
                 self.outlook.stop(&victim.on);
             }
             self.running[place].is_leaving = true;
-            self.out.preempt.push((victim.id.clone(), applicant.job.id.clone()));
+            self.out.preempt.push((victim.id.clone(), applicant.id.clone()));
             gone.push(victim.id.clone());
         }
 

@@ -57,7 +57,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
 
         applicant.quotas.iter().find_map(|(holder, _)| {
             let reserved = self.quota_reservations.get(&holder)?;
-            if reserved.job == applicant.job.id || applicant.end <= reserved.from {
+            if reserved.job == applicant.id || applicant.end <= reserved.from {
                 return None;
             }
 
@@ -77,6 +77,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         let group = (job.shape, &job.account);
 
         if self.standing.is_regular() && !self.over_quota.contains_key(&group) {
+            self.changes += 1;
             if let Some(found) = self.outrank_in_quota(applicant, &refusal.cost)
                 && !self.admits_job_ahead(&found.jobs)
             {
@@ -134,7 +135,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         from: Millis,
     ) {
         for (holder, _) in quotas.iter() {
-            let reservation = || QuotaReservation { job: applicant.job.id.clone(), cost: cost.clone(), from };
+            let reservation = || QuotaReservation { job: applicant.id.clone(), cost: cost.clone(), from };
             self.quota_reservations.entry(holder).or_insert_with(reservation);
         }
     }
