@@ -1,6 +1,10 @@
-"""The group "build" of benches/compare: image builds beside Docker's BuildKit and buildah."""
+"""The group "build" of benches/compare: image builds beside Docker's BuildKit and buildah, and the time from saving a file to
+a service's new answer beside Docker's Compose."""
 
-import glob, json, os, shutil, subprocess, sys, tarfile, time
+import glob, http.client, json, os, random, shutil, signal, subprocess, sys, tarfile, time
+from collections.abc import Callable
+
+import compare_peers as peers
 
 # What compiling C needs, from the machine's own Debian packages.
 COMPILER = """gcc-12 cpp-12 gcc-12-base binutils binutils-x86-64-linux-gnu binutils-common libbinutils libc6-dev libc6 libgcc-12-dev
@@ -40,6 +44,94 @@ int main(void) {
     return m != sizeof in || memcmp(in, back, sizeof in) != 0;
 }
 """
+
+# A web server for the files of its build context. Without an init process it would ignore SIGTERM.
+SITE_DOCKERFILE = 'FROM busybox\nCOPY www /www\nCMD ["httpd", "-f", "-p", "8080", "-h", "/www"]\n'
+SITE = """services:
+  web:
+    build: .
+    init: true
+    ports: ["127.0.0.1:{port}:8080"]
+    develop:
+      watch: [{{path: www, action: {action}{target}}}]
+"""
+SITE_FILES = 1000
+SITE_PORT = 18080
+
+
+def write_files(folder: str, count: int) -> None:
+    """Small files, a hundred in each directory."""
+    for number in range(count):
+        path = f"{folder}/d{number // 100}/f{number}"
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        with open(path, "w") as file:
+            file.write(f"{number}\n" * 50)
+
+
+class Site:
+    """A Compose project of one engine, whose service answers with a file of the project."""
+
+    def __init__(self, name: str, compose: list[str], env: dict[str, str], folder: str, port: int) -> None:
+        self.name, self.env, self.folder, self.port = name, env, folder, port
+        self.compose = [*compose, "-p", "edited", "-f", f"{folder}/compose.yaml"]
+        self.version = 0
+
+        write_files(f"{folder}/www", SITE_FILES)
+        with open(f"{folder}/Dockerfile", "w") as file:
+            file.write(SITE_DOCKERFILE)
+
+    def configure(self, action: str) -> None:
+        target = ", target: /www" if action == "sync" else ""
+        with open(f"{self.folder}/compose.yaml", "w") as file:
+            file.write(SITE.format(port=self.port, action=action, target=target))
+
+    def save(self) -> None:
+        self.version += 1
+        with open(f"{self.folder}/www/answer", "w") as file:
+            file.write(str(self.version))
+
+    def is_current(self) -> bool:
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=0.1)
+        try:
+            connection.request("GET", "/answer")
+            return connection.getresponse().read() == str(self.version).encode()
+        except (OSError, http.client.HTTPException):
+            return False
+        finally:
+            connection.close()
+
+    def wait_for_answer(self) -> None:
+        deadline = time.monotonic() + 120
+        while not self.is_current():
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"{self.name}: the service did not answer with the saved file in 120 s")
+            time.sleep(0.01)
+
+    def time_up(self) -> float:
+        """The seconds from saving the file to the new answer, which may come before `up` exits."""
+        begin = time.perf_counter()
+        self.save()
+
+        argv = [*self.compose, "up", "-d", "--build"]
+        with open(f"{self.folder}.log", "w+") as log, subprocess.Popen(argv, env=self.env, stdout=log, stderr=log) as up:
+            while up.poll() is None and not self.is_current():
+                time.sleep(0.01)
+            if up.poll():
+                log.seek(0)
+                raise RuntimeError(f"{' '.join(argv)}: exit {up.returncode}: {log.read()[-500:]}")
+
+            self.wait_for_answer()
+            return time.perf_counter() - begin
+
+    def time_watch(self) -> float:
+        """The seconds from saving the file to the new answer, while `watch` runs."""
+        # The last action has to end. The random part keeps the saves out of step with an engine that polls.
+        time.sleep(2 + random.random())
+
+        begin = time.perf_counter()
+        self.save()
+        self.wait_for_answer()
+        return time.perf_counter() - begin
 
 
 class Builder:
@@ -109,23 +201,22 @@ class BuildGroup:
         text = dockerfile.replace("BUSYBOX", builder.base).replace("COMPILER", builder.compiler)
         with open(f"{folder}/Dockerfile", "w") as file:
             file.write(text)
+        # Hoist ends a build by syncing the file system, and would wait for what the other builders have left unwritten.
+        self.sh("sync")
         return self.timed(*builder.argv, folder, env=builder.env)
 
     def build(self):
         compiler = self.compiler_tar()
         builders = self.builders(compiler)
         self.build_cached(builders)
+        self.build_edited()
         self.build_real(builders)
         self.build_copy(builders)
 
     def build_cached(self, builders):
         """A context of 10,000 files of which nothing changes, and one of which one changes."""
         folder = f"{self.work}/many"
-        for number in range(10_000):
-            path = f"{folder}/d{number // 100}/f{number}"
-            os.makedirs(os.path.dirname(path), exist_ok=True)
-            with open(path, "w") as file:
-                file.write(f"{number}\n" * 50)
+        write_files(folder, 10_000)
         time.sleep(3)
         dockerfile = "FROM BUSYBOX\nCOPY d1 /one\nCOPY . /all\nRUN ls /all | wc -l > /count\n"
         for builder in builders:
@@ -133,10 +224,50 @@ class BuildGroup:
         for number in range(self.options.builds):
             for builder in builders:
                 self.table.add("10,000 files, cached rebuild", builder.name, self.build_in(builder, folder, dockerfile) * 1000)
-        for builder in builders:
-            with open(f"{folder}/d50/f5000", "a") as file:
-                file.write("more\n")
-            self.table.add("10,000 files, one changed", builder.name, self.build_in(builder, folder, dockerfile) * 1000)
+        for number in range(self.options.builds):
+            for builder in builders:
+                with open(f"{folder}/d50/f5000", "a") as file:
+                    file.write("more\n")
+                self.table.add("10,000 files, one changed", builder.name, self.build_in(builder, folder, dockerfile) * 1000)
+
+    def build_edited(self) -> None:
+        """From saving one of a service's files to its new answer: with `up --build`, and with both actions of `watch`."""
+        sites = []
+        for number, e in enumerate(self.engines):
+            folder, port = f"{self.work}/site{number}", SITE_PORT + number
+            if e.name.startswith("hoist"):
+                sites.append(Site(e.name, [*e.argv, "compose"], e.env, folder, port))
+            if e.name == "docker" and peers.compose() == ["docker", "compose"]:
+                sites.append(Site("docker compose", peers.compose(), e.env, folder, port))
+            elif e.name == "docker":
+                print("Docker's Compose plugin is not installed: its time from a save to the answer left out", file=sys.stderr)
+
+        for site in sites:
+            site.configure("rebuild")
+            site.time_up()
+        self.edit_rounds("up -d --build", sites, Site.time_up)
+
+        for action in ["rebuild", "sync"]:
+            watchers = []
+            for number, site in enumerate(sites):
+                site.configure(action)
+                watchers.append(self.spawn([*site.compose, "watch", "--no-up"], f"watch{number}.log", site.env))
+            self.edit_rounds(f"watch with {action}", sites, Site.time_watch)
+            for watcher in watchers:
+                os.killpg(watcher.pid, signal.SIGINT)
+                watcher.wait(30)
+
+        for site in sites:
+            self.sh(*site.compose, "down", env=site.env)
+
+    def edit_rounds(self, how: str, sites: list[Site], measure: Callable[[Site], float]) -> None:
+        """The first round only warms up."""
+        for number in range(self.options.builds + 1):
+            for site in sites:
+                self.sh("sync")
+                took = measure(site)
+                if number:
+                    self.table.add(f"from saving one of {SITE_FILES:,} files to the new answer, {how}", site.name, took * 1000)
 
     def build_real(self, builders):
         """zstd's library, from the sources that Cargo keeps, in five stages."""
@@ -169,5 +300,4 @@ class BuildGroup:
                 builder.prune()
                 with open(f"{folder}/data", "r+b") as file:
                     file.write(f"{builder.name} {number}".encode())
-                self.sh("sync")
                 self.table.add(metric, f"{builder.name}, whole build", self.build_in(builder, folder, "FROM BUSYBOX\nCOPY data /data\n"), "s")
