@@ -21,7 +21,7 @@ const MAX_UNWRITTEN_BYTES: usize = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Where a line is, including its line break.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
     pub offset: u64,
     pub length: u64,
@@ -68,6 +68,10 @@ impl LineFile {
 
         opened.file = Some(Arc::new(file));
         Ok(opened)
+    }
+
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Returns the size that the file has once everything is written.

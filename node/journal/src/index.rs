@@ -1,4 +1,4 @@
-//! What is kept in memory of each record: enough to filter, fold and evict without reading the file.
+//! What the index has of each record: enough to filter, fold and evict without reading the file.
 
 use std::{
     fmt,
@@ -33,7 +33,7 @@ pub struct Position {
 pub struct InvalidPosition;
 
 /// A record in the index. Texts are replaced by their hashes.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
     pub extent: Extent,
     pub stamp: Stamp,

@@ -140,7 +140,7 @@ impl Journal {
         let max_size = self.0.limits.max_size;
 
         self.with_store(
-            move |store| if store.has_entries_before(overdue) { store.compact(max_size, expiry) } else { Ok(()) },
+            move |store| if store.has_entries_before(overdue)? { store.compact(max_size, expiry) } else { Ok(()) },
         )
         .await
     }

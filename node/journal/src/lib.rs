@@ -1,10 +1,11 @@
 //! hoist-journal: the timeline's entries on a node's disk.
 //!
-//! A journal is a file of JSON lines, in the order in which they have arrived, and an index in memory. It has the
+//! A journal is a file of JSON lines, in the order in which they have arrived, and an index. It has the
 //! node's own entries and, on a manager, copies of all others. This crate does not know how the copies travel.
 //!
 //! - [`Journal`] is the daemon's handle. Entries wait in its `queue`, so recording never waits for the disk.
 //! - `store` keeps `file` and `index` in step. `line` is the stored format, and `ids` recognises duplicates.
+//! - `slots` holds the index, most of it in a temporary file.
 //! - `select` and `fold` answer queries, and `retention` chooses what a full journal keeps. They only read the index.
 #![forbid(unsafe_code)]
 
@@ -19,6 +20,7 @@ mod line;
 mod queue;
 mod retention;
 mod select;
+mod slots;
 mod store;
 #[cfg(test)]
 mod tests;

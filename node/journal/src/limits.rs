@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 const DEFAULT_MAX_AGE: Duration = Duration::from_secs(90 * 24 * 3600);
 const DEFAULT_MAX_SIZE: u64 = 64 << 20;
 const SMALLEST_MAX_SIZE: u64 = 64 << 10;
-/// The index takes about a third as much memory.
+/// A query or a compaction takes about a third as much memory while it runs.
 const LARGEST_MAX_SIZE: u64 = 1 << 30;
 
 /// How much a journal keeps.

@@ -55,9 +55,9 @@ impl Selection {
         self.kinds.is_empty() || self.kinds.contains(&kind)
     }
 
-    /// Returns the page's rows, oldest first, and where the next page ends.
-    pub(crate) fn rows<'a>(&self, slots: impl Iterator<Item = &'a Slot>) -> (Vec<Row<'a>>, Option<Position>) {
-        let mut matching: Vec<&Slot> = slots.filter(self.matcher()).collect();
+    /// Returns the page's rows among the slots that match, oldest first, and where the next page ends.
+    pub(crate) fn rows<'a>(&self, slots: &'a [Slot]) -> (Vec<Row<'a>>, Option<Position>) {
+        let mut matching: Vec<&Slot> = slots.iter().collect();
         matching.sort_by_key(|slot| slot.position);
 
         // Folding comes before paging, so that counts do not depend on the size of a page.
@@ -71,7 +71,7 @@ impl Selection {
         (page, next)
     }
 
-    fn matcher(&self) -> impl Fn(&&Slot) -> bool {
+    pub(crate) fn matcher(&self) -> impl Fn(&Slot) -> bool {
         let period = self.since.map_or(i64::MIN, nanos)..=self.until.map_or(i64::MAX, nanos);
         let project = name_key(self.project.as_deref());
         let user = name_key(self.user.as_deref());

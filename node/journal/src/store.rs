@@ -15,6 +15,7 @@ use crate::{
     queue::shorten,
     retention,
     select::{FoldedEntry, Page, Selection},
+    slots::SlotList,
 };
 
 const MAX_BATCH_BYTES: u64 = 256 << 10;
@@ -25,8 +26,7 @@ const RANGES_PER_LINE: usize = 1000;
 /// An open journal.
 pub struct Store {
     file: LineFile,
-    /// In the order of the file.
-    slots: Vec<Slot>,
+    slots: SlotList,
     present: IdSet,
     notes: Notes,
     damaged_lines: usize,
@@ -54,7 +54,7 @@ struct PeerProgress {
 impl Store {
     /// Reads a journal, and skips its damaged lines.
     pub fn open(directory: &Path) -> Result<Self, JournalError> {
-        let mut slots = Vec::new();
+        let mut slots = SlotList::default();
         let mut present = IdSet::default();
         let mut notes = Notes::default();
         let mut damaged_lines = 0;
@@ -63,6 +63,7 @@ impl Store {
             Some(Line::Record(record)) if !present.contains(record.origin, record.sequence) => {
                 present.insert(record.origin, record.sequence, record.sequence);
                 slots.push(Slot::new(&record, extent));
+                slots.spill(directory);
             }
             Some(line) => notes.apply(line),
             None => damaged_lines += 1,
@@ -90,6 +91,11 @@ impl Store {
 
     pub fn file(&self) -> &LineFile {
         &self.file
+    }
+
+    #[cfg(test)]
+    pub fn slots_in_memory(&self) -> usize {
+        self.slots.count_in_memory()
     }
 
     pub fn damaged_lines(&self) -> usize {
@@ -140,16 +146,18 @@ impl Store {
     /// Returns the records that follow a stamp; the first ones if the stamp is unknown.
     pub fn export(&self, after: Option<Stamp>, cluster: &str) -> Result<Batch, JournalError> {
         let cluster = name_key(Some(cluster));
-        let start = self.slots.iter().rposition(|slot| Some(slot.stamp) == after).map_or(0, |index| index + 1);
+        let known = after.map_or(Ok(None), |stamp| self.slots.position_of(stamp)).map_err(JournalError::Read)?;
 
         let mut records = Vec::new();
         let mut bytes = 0;
-        for slot in self.slots.iter().skip(start).filter(|slot| slot.is_visible_in(cluster)) {
-            if bytes >= MAX_BATCH_BYTES {
-                return Ok(Batch { records, more: true });
+        for block in self.slots.blocks_from(known.map_or(0, |index| index + 1)) {
+            for slot in block.map_err(JournalError::Read)?.iter().filter(|slot| slot.is_visible_in(cluster)) {
+                if bytes >= MAX_BATCH_BYTES {
+                    return Ok(Batch { records, more: true });
+                }
+                bytes += slot.extent.length;
+                records.push(self.read(slot)?);
             }
-            bytes += slot.extent.length;
-            records.push(self.read(slot)?);
         }
         Ok(Batch { records, more: false })
     }
@@ -179,7 +187,11 @@ impl Store {
 
     pub fn page(&self, selection: &Selection) -> Result<Page, JournalError> {
         let cluster = name_key(self.notes.cluster.as_deref());
-        let (rows, next) = selection.rows(self.slots.iter().filter(|slot| slot.is_visible_in(cluster)));
+        let matches = selection.matcher();
+        let slots =
+            self.slots.filtered(|slot| slot.is_visible_in(cluster) && matches(slot)).map_err(JournalError::Read)?;
+
+        let (rows, next) = selection.rows(&slots);
         let entries = rows.iter().rev().map(|row| self.read_row(row)).collect::<Result<_, _>>()?;
 
         let beginning = next.map(|next| timestamp(next.time)).or(selection.since);
@@ -214,6 +226,8 @@ impl Store {
         if self.damaged_lines > 0 {
             self.compact(u64::MAX, expiry)?;
         }
+
+        self.slots.spill(self.file.directory());
         Ok(())
     }
 
@@ -221,18 +235,20 @@ impl Store {
         self.file.take_unsynced()
     }
 
-    pub fn has_entries_before(&self, time: Timestamp) -> bool {
+    pub fn has_entries_before(&self, time: Timestamp) -> Result<bool, JournalError> {
         let time = nanos(time);
-        self.slots.iter().any(|slot| slot.position.time < time)
+        let earlier = self.slots.filtered(|slot| slot.position.time < time).map_err(JournalError::Read)?;
+        Ok(!earlier.is_empty())
     }
 
     /// Rewrites the file without the records that have expired or do not fit into this size.
     pub fn compact(&mut self, size: u64, expiry: Timestamp) -> Result<(), JournalError> {
         self.file.check_space(size.min(self.file.size())).map_err(JournalError::Write)?;
 
-        let (mut kept, notes) = self.choose(size, nanos(expiry))?;
+        let slots = self.slots.filtered(|_| true).map_err(JournalError::Read)?;
+        let (mut kept, notes) = self.choose(&slots, size, nanos(expiry))?;
         self.file.rewrite(kept.iter().map(|slot| slot.extent), &notes.encode()?).map_err(JournalError::Write)?;
-        tracing::info!(kept = kept.len(), removed = self.slots.len() - kept.len(), "compacted the timeline's journal");
+        tracing::info!(kept = kept.len(), removed = slots.len() - kept.len(), "compacted the timeline's journal");
 
         self.present = IdSet::default();
         let mut offset = 0;
@@ -242,26 +258,27 @@ impl Store {
             self.present.insert(position.origin, position.sequence, position.sequence);
         }
 
-        self.slots = kept;
+        self.slots = kept.into();
+        self.slots.spill(self.file.directory());
         self.notes = notes;
         self.damaged_lines = 0;
         self.file.sync_directories().map_err(JournalError::Write)
     }
 
     /// Returns the records that stay, and the notes after the removal of the others.
-    fn choose(&self, size: u64, expiry: i64) -> Result<(Vec<Slot>, Notes), JournalError> {
+    fn choose(&self, slots: &[Slot], size: u64, expiry: i64) -> Result<(Vec<Slot>, Notes), JournalError> {
         let mut notes = self.notes.clone();
         notes.removed.retain_origins_of(&self.present);
 
         let mut used: u64 = notes.encode()?.iter().map(|line| line.len() as u64).sum();
-        let mut stays = vec![false; self.slots.len()];
-        for index in retention::by_worth(&self.slots, expiry) {
-            used += self.slots[index].extent.length;
+        let mut stays = vec![false; slots.len()];
+        for index in retention::by_worth(slots, expiry) {
+            used += slots[index].extent.length;
             stays[index] = used <= size;
         }
 
         let mut kept = Vec::new();
-        for (slot, stays) in self.slots.iter().zip(stays) {
+        for (slot, stays) in slots.iter().zip(stays) {
             let position = slot.position;
             if stays {
                 kept.push(*slot);

@@ -6,7 +6,7 @@ use hoist_proto::clock::{Clock as _, ManualClock};
 use hoist_timeline::{Entry, EntryKind, Recorder as _};
 use tempfile::TempDir;
 
-use crate::{Journal, JournalLimits, Selection, file::FILE_NAME, line::Line, queue::MAX_QUEUED_ENTRIES};
+use crate::{Journal, JournalLimits, Selection, file::FILE_NAME, line::Line, queue::MAX_QUEUED_ENTRIES, store::Store};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const SMALL: u64 = 64 << 10;
@@ -168,6 +168,26 @@ async fn copying_resumes_after_a_restart() {
     manager.restart().await;
     assert_eq!(manager.copy_from(&worker, "c").await, 0);
     assert_eq!(manager.story().await, "a*2000");
+}
+
+#[test]
+fn index_in_memory_does_not_grow_with_the_journal() {
+    let root = tempfile::tempdir().unwrap();
+    let now = ManualClock::at_millis(1_800_000_000_000).now();
+    let mut store = Store::open(root.path()).unwrap();
+
+    for _ in 0..1030 {
+        store.record(Entry::new(now, EntryKind::Release, "project shop", "released")).unwrap();
+    }
+    store.write(u64::MAX, now).unwrap();
+    assert_eq!(store.slots_in_memory(), 6);
+
+    store.compact(u64::MAX, now).unwrap();
+    assert_eq!(store.slots_in_memory(), 6);
+
+    let reopened = Store::open(root.path()).unwrap();
+    let page = reopened.page(&Selection { limit: 10, ..Selection::default() }).unwrap();
+    assert_eq!((reopened.slots_in_memory(), page.entries[0].count), (6, 1030));
 }
 
 #[tokio::test]

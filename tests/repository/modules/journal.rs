@@ -17,7 +17,8 @@ const JOURNAL_MODULES: ModuleRules = ModuleRules {
         ("fold", &["index"]),
         ("retention", &["index"]),
         ("select", &["fold", "index"]),
-        ("store", &["error", "file", "fold", "ids", "index", "line", "queue", "retention", "select"]),
+        ("slots", &["file", "index", "line"]),
+        ("store", &["error", "file", "fold", "ids", "index", "line", "queue", "retention", "select", "slots"]),
         ("journal", &["error", "limits", "line", "queue", "select", "store"]),
     ],
 };
