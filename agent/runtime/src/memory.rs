@@ -23,47 +23,79 @@ pub fn trim_heap() {
     }
 }
 
-/// Returns how many freed bytes the allocator holds, including pages that were already returned to the kernel.
-///
-/// The number wraps at 4 GiB, which at worst causes one extra or late trim. `mallinfo2` does not wrap, but needs glibc
-/// 2.33.
-#[must_use]
-pub fn free_heap_bytes() -> usize {
+/// The memory of this process, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+struct HeapUsage {
+    /// Anonymous memory that is resident.
+    resident: i64,
+    /// What the allocator has handed out.
+    allocated: i64,
+}
+
+impl HeapUsage {
+    fn now() -> Self {
+        Self { resident: resident_anonymous_bytes().unwrap_or_default(), allocated: allocated_bytes() }
+    }
+
+    /// Returns what is resident without being allocated. Only its changes matter, because it includes stacks and static
+    /// data, and because some allocations are never touched.
+    fn overhead(self) -> i64 {
+        self.resident - self.allocated
+    }
+}
+
+fn resident_anonymous_bytes() -> Option<i64> {
+    let status = fs_err::read_to_string("/proc/self/status").ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    let kibibytes: i64 = value.split_whitespace().next()?.parse().ok()?;
+
+    Some(kibibytes << 10)
+}
+
+/// The numbers wrap at 4 GiB, which at worst causes one extra trim. `mallinfo2` does not wrap, but needs glibc 2.33.
+fn allocated_bytes() -> i64 {
     #[cfg(target_env = "gnu")]
-    // SAFETY: mallinfo takes the allocator's own locks, and only returns numbers.
-    return unsafe { libc::mallinfo() }.fordblks.cast_unsigned() as usize;
+    {
+        // SAFETY: mallinfo takes the allocator's own locks, and only returns numbers.
+        let info = unsafe { libc::mallinfo() };
+        i64::from(info.uordblks.cast_unsigned()) + i64::from(info.hblkhd.cast_unsigned())
+    }
     #[cfg(not(target_env = "gnu"))]
     return 0;
 }
 
-/// Decides when to return memory to the kernel. Trimming on every check is useless, because returned memory still
-/// counts as free until it is used again.
+/// Decides when to return memory to the kernel.
+///
+/// The allocator's count of free bytes cannot tell: it includes the pages that were returned, and stays the same when
+/// short work between two checks makes them resident again.
 #[derive(Debug)]
 pub struct HeapTrimmer {
-    /// The lowest number of free bytes seen since the last trim.
-    least: usize,
+    /// The lowest overhead seen since the last trim.
+    least: i64,
 }
 
 impl HeapTrimmer {
-    /// The minimum number of newly freed bytes that triggers a trim.
-    const MIN_TRIM_BYTES: usize = 4 << 20;
+    /// The growth of the overhead that triggers a trim.
+    const MIN_TRIM_BYTES: i64 = 256 << 10;
+    /// A large heap takes longer to trim, so its overhead has to grow by this fraction of it.
+    const MIN_TRIM_DIVISOR: i64 = 32;
 
     #[must_use]
     pub fn now() -> Self {
-        Self { least: free_heap_bytes() }
+        Self { least: HeapUsage::now().overhead() }
     }
 
     /// Returns memory to the kernel if enough was freed since the last trim. Must be called regularly.
     pub fn trim_if_needed(&mut self) {
-        if self.is_much(free_heap_bytes()) {
+        if self.is_due(HeapUsage::now()) {
             trim_heap();
+            *self = Self::now();
         }
     }
 
-    fn is_much(&mut self, freed: usize) -> bool {
-        let much = freed > self.least.saturating_add(Self::MIN_TRIM_BYTES);
-        self.least = if much { freed } else { self.least.min(freed) };
-        much
+    fn is_due(&mut self, usage: HeapUsage) -> bool {
+        self.least = self.least.min(usage.overhead());
+        usage.overhead() - self.least > Self::MIN_TRIM_BYTES.max(usage.allocated / Self::MIN_TRIM_DIVISOR)
     }
 }
 
@@ -72,26 +104,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heap_is_trimmed_only_after_large_frees() {
-        const LARGE_FREE_BYTES: usize = 64 << 20;
-        let mut freed = HeapTrimmer { least: 1 << 20 };
-        assert!(!freed.is_much(2 << 20));
-        assert!(freed.is_much(LARGE_FREE_BYTES));
-        // The returned memory still counts, but nothing new was freed.
-        assert!(!freed.is_much(LARGE_FREE_BYTES));
-        // The memory was used and freed again.
-        assert!(!freed.is_much(1 << 20));
-        assert!(freed.is_much(LARGE_FREE_BYTES));
+    fn heap_is_trimmed_only_when_unallocated_memory_has_become_resident() {
+        let kibibytes =
+            |resident: i64, allocated: i64| HeapUsage { resident: resident << 10, allocated: allocated << 10 };
+        let mut trimmer = HeapTrimmer { least: 5_000 << 10 };
+
+        assert!(!trimmer.is_due(kibibytes(8_100, 3_000)));
+        assert!(trimmer.is_due(kibibytes(8_500, 3_000)), "short work has touched free pages");
+        assert!(!trimmer.is_due(kibibytes(105_500, 100_000)), "the new memory is in use");
+        assert!(trimmer.is_due(kibibytes(105_500, 50_000)));
+
+        // Allocations have filled the gaps, and were freed again.
+        assert!(!trimmer.is_due(kibibytes(8_000, 4_000)));
+        assert!(trimmer.is_due(kibibytes(8_000, 3_000)));
     }
 
     #[test]
     #[cfg(target_env = "gnu")]
     fn trim_releases_free_pages_between_live_allocations() {
-        let resident = || {
-            let status = std::fs::read_to_string("/proc/self/status").unwrap();
-            let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
-            line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
-        };
+        let resident = || resident_anonymous_bytes().unwrap();
         // Keep one block in 64, so that the end of the heap is never free.
         let mut blocks: Vec<Option<Box<[u8]>>> = (0..32 << 10).map(|_| Some(vec![1; 1 << 10].into())).collect();
         let mut look = HeapTrimmer::now();
