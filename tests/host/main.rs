@@ -5,6 +5,7 @@
 mod support;
 
 mod apptainer;
+mod benchmarks;
 mod container_defaults;
 mod crash;
 mod device_usage;
