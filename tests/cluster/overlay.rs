@@ -150,6 +150,8 @@ fn manually_created_overlay_network_keeps_its_allocations() {
 fn encrypted_overlay_spans_nodes_and_survives_daemon_restarts() {
     let mut cluster = two();
     let manager = &cluster.hosts[0];
+    let warns_of_fallback = || manager.hoist(&["system", "check"]).stdout.contains("warning  encryption");
+    assert!(!warns_of_fallback());
     manager.write(
         "compose.yaml",
         &format!(
@@ -195,6 +197,9 @@ services:
         assert!(all.contains("dst fd") && !all.contains("dst 10."), "to inner addresses only: {all}");
         assert!(cluster.hosts[at].other("ip", &["-br", "link"]).stdout.contains("hsv-"));
     }
+
+    let has_wireguard = manager.other("ip", &["link", "add", "probe", "type", "wireguard"]).code == 0;
+    assert_eq!(warns_of_fallback(), !has_wireguard);
 
     // If the traffic is encrypted by Hoist, a restarted daemon has a new key, which it sends to all nodes.
     cluster.hosts[1].kill_daemon();

@@ -466,6 +466,12 @@ impl Networks {
         self.with(NetworkCore::warnings).await
     }
 
+    /// Returns whether an encrypted network is in use without the kernel's WireGuard.
+    #[hoist_toolbox::boxed]
+    pub async fn encrypts_in_user_space(&self) -> bool {
+        self.with(|core| core.encrypts_in_user_space()).await
+    }
+
     /// Tests the tunnels to other machines; in a large cluster, to a part of them.
     #[hoist_toolbox::boxed]
     pub async fn test_data_paths(&self) -> Vec<DataPath> {

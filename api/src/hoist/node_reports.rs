@@ -26,7 +26,10 @@ pub async fn condition(With(state): With<ApiState>) -> Json<NodeCondition> {
     let disk = rustix::fs::statvfs(&state.facts().data_root).ok();
     let (disk_free, disk_total) =
         disk.map_or((0, 0), |disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
-    Json(NodeCondition { disk_free, disk_total, data_paths: state.engine.networks().test_data_paths().await })
+
+    let data_paths = state.engine.networks().test_data_paths().await;
+    let encrypts_in_user_space = state.engine.networks().encrypts_in_user_space().await;
+    Json(NodeCondition { disk_free, disk_total, data_paths, encrypts_in_user_space })
 }
 
 /// `POST /hoist/v1/node/cpu`: the CPU time of those of the containers that are running.

@@ -49,10 +49,11 @@ pub(super) async fn examine(state: &ApiState, scope: Scope, data_paths: Vec<Data
     let disk = rustix::fs::statvfs(&state.facts().data_root).ok();
     let disk_free = disk.as_ref().map_or(0, |disk| disk.f_bavail * disk.f_frsize);
     let disk_total = disk.as_ref().map_or(0, |disk| disk.f_blocks * disk.f_frsize);
+    let encrypts_in_user_space = state.engine.networks().encrypts_in_user_space().await;
     let loops = hoist_toolbox::loop_failures();
 
     let mut report = MachineReport {
-        condition: NodeCondition { disk_free, disk_total, data_paths },
+        condition: NodeCondition { disk_free, disk_total, data_paths, encrypts_in_user_space },
         failed_loops: loops.iter().map(|(name, failure)| format!("{name}: {}", failure.message)).collect(),
         journal_failure: state.timeline.failure(),
         charts_failure: crate::usage::recording_failure(),
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_disk_near_its_limit_keeps_its_state() {
-        let condition = NodeCondition { disk_free: 1100, disk_total: 10_000, data_paths: Vec::new() };
+        let condition = NodeCondition { disk_free: 1100, disk_total: 10_000, ..NodeCondition::default() };
         let report = MachineReport { condition, ..MachineReport::default() };
 
         assert!(findings_of(&report, false).problems.is_empty());

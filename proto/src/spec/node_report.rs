@@ -15,6 +15,8 @@ pub struct NodeCondition {
     pub disk_total: u64,
     /// One entry for each other node that was tried.
     pub data_paths: Vec<DataPath>,
+    /// Whether the daemon itself encrypts the traffic of encrypted networks, because the kernel has no WireGuard.
+    pub encrypts_in_user_space: bool,
 }
 
 /// The result of sending packets to another node through the tunnel that carries containers' traffic.

@@ -39,6 +39,10 @@ impl NetworkCore {
         self.unpin_secure()
     }
 
+    pub(crate) fn encrypts_in_user_space(&self) -> bool {
+        self.secure.as_ref().is_some_and(EncryptedTunnel::is_in_user_space)
+    }
+
     fn secure_pin(&self) -> PathBuf {
         self.store.namespace(TUNNEL_NETNS_NAME)
     }

@@ -161,6 +161,10 @@ impl EncryptedTunnel {
         self.own
     }
 
+    pub(crate) fn is_in_user_space(&self) -> bool {
+        matches!(self.link, WireGuardBackend::User(_))
+    }
+
     fn bring_up(&mut self, ends: TunnelConfig) -> io::Result<()> {
         let missing = || io::Error::other("the tunnel's interface was removed");
         let index = self.rtnl.link(WIREGUARD_LINK)?.ok_or_else(missing)?.index;

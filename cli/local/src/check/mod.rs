@@ -79,6 +79,10 @@ impl CheckFinding {
         Self { state: FindingSeverity::Note, ..Self::good(part, told) }
     }
 
+    fn warning(part: &'static str, told: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { state: FindingSeverity::Warning, ..Self::problem(part, told, remedy) }
+    }
+
     fn problem(part: &'static str, told: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { state: FindingSeverity::Problem, remedy: Some(remedy.into()), ..Self::good(part, told) }
     }
@@ -102,6 +106,7 @@ pub fn run(
     let condition = runtime.block_on(async {
         daemon.as_ref().filter(|_| info.is_some())?.get("/hoist/v1/node/condition").read::<NodeCondition>().await.ok()
     });
+    let condition = condition.unwrap_or_default();
     let machine = HostChecker::here();
     let root = info.as_ref().map(|info| info.docker_root_dir.clone()).filter(|root| !root.is_empty());
     let mut findings = vec![machine.kernel(), machine.cgroups()];
@@ -110,7 +115,8 @@ pub fn run(
     findings.extend(storage::check(root.as_deref().map_or(data_root, Path::new)));
     findings.push(machine.clock());
     findings.push(cluster_port(info.as_ref()));
-    findings.extend(data_paths(&condition.unwrap_or_default().data_paths));
+    findings.extend(data_paths(&condition.data_paths));
+    findings.extend(encryption(&condition));
     findings.extend(machine.gpus());
     findings.extend(machine.engines());
     findings.push(match info {
@@ -207,6 +213,16 @@ fn data_paths(paths: &[DataPath]) -> Vec<CheckFinding> {
     findings
 }
 
+fn encryption(condition: &NodeCondition) -> Option<CheckFinding> {
+    condition.encrypts_in_user_space.then(|| {
+        CheckFinding::warning(
+            "encryption",
+            "encrypted networks do not use the kernel's WireGuard, so they are slow and pause while the daemon is down",
+            "run \"modprobe wireguard\", or install a kernel that has this module; then restart the daemon",
+        )
+    })
+}
+
 fn cluster_port(info: Option<&SystemInfoResponse>) -> CheckFinding {
     if info.is_some_and(|info| info.swarm.local_node_state == "active") {
         return CheckFinding::good("ports", "this machine is in a cluster");
@@ -227,6 +243,16 @@ fn cluster_port(info: Option<&SystemInfoResponse>) -> CheckFinding {
 #[cfg(test)]
 mod tests {
     use super::{FindingSeverity::*, *};
+
+    #[test]
+    fn encryption_in_user_space_is_a_warning_with_a_remedy() {
+        let condition = NodeCondition { encrypts_in_user_space: true, ..NodeCondition::default() };
+        let finding = encryption(&condition).unwrap();
+        assert_eq!(finding.state, Warning);
+        assert!(finding.remedy.unwrap().contains("modprobe wireguard"));
+
+        assert_eq!(encryption(&NodeCondition::default()), None);
+    }
 
     #[test]
     fn only_a_strict_check_fails_for_the_cluster() {
