@@ -1,43 +1,53 @@
 //! Records requests, without ever making one wait for the disk.
 
 use std::{
-    sync::{Arc, Mutex},
+    io,
+    sync::{Arc, Condvar, Mutex},
+    thread,
     time::{Duration, Instant},
 };
 
 use hoist_proto::{clock::Timestamp, spec::AccessEntry};
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
-use tokio::sync::Notify;
 
 use crate::{
-    lock::lock, log_files::LogFiles, origin::Origin, routing::RequestHost, served_route::ServedRoute,
-    upstream::Upstream,
+    control::PROCESS_NAME, lock::lock, log_batch::EntryBatch, log_files::LogFiles, origin::Origin,
+    routing::RequestHost, served_route::ServedRoute, upstream::Upstream,
 };
 
 /// Short, so that a command that follows a request finds it in the log.
 const FLUSH_DELAY: Duration = Duration::from_millis(10);
 const MAX_PENDING_BYTES: usize = 16 << 20;
-/// So that a few requests cannot displace the whole log.
-const MAX_TEXT_BYTES: usize = 512;
 /// The status of a request whose client has left, as in nginx.
 const CLIENT_HAS_LEFT: u16 = 499;
 
 #[derive(Debug)]
 pub(crate) struct AccessLog {
-    files: Mutex<LogFiles>,
-    pending: Mutex<Vec<u8>>,
-    has_pending: Notify,
+    writer: Mutex<LogWriter>,
+    pending: Mutex<EntryBatch>,
+    has_pending: Condvar,
     error: Mutex<Option<String>>,
 }
 
+#[derive(Debug)]
+struct LogWriter {
+    files: LogFiles,
+    /// Takes turns with the pending batch, so that neither is allocated again.
+    batch: EntryBatch,
+}
+
 impl AccessLog {
-    pub fn new(files: LogFiles) -> Self {
-        Self {
-            files: Mutex::new(files),
+    /// Starts the thread that writes the log. Both last as long as the process.
+    pub fn start(files: LogFiles) -> io::Result<&'static Self> {
+        let log: &Self = Box::leak(Box::new(Self {
+            writer: Mutex::new(LogWriter { files, batch: EntryBatch::default() }),
             pending: Mutex::default(),
-            has_pending: Notify::new(),
+            has_pending: Condvar::new(),
             error: Mutex::default(),
-        }
+        }));
+
+        thread::Builder::new().name(PROCESS_NAME.to_owned()).spawn(|| log.keep_flushing())?;
+        Ok(log)
     }
 
     /// Returns why entries are being lost.
@@ -45,36 +55,32 @@ impl AccessLog {
         lock(&self.error).clone()
     }
 
-    /// Never returns.
-    pub async fn keep_flushing(self: &Arc<Self>) {
+    fn keep_flushing(&self) {
         loop {
-            self.has_pending.notified().await;
-            tokio::time::sleep(FLUSH_DELAY).await;
-
-            let log = self.clone();
-            hoist_toolbox::blocking(move || log.flush()).await;
+            drop(self.has_pending.wait_while(lock(&self.pending), |pending| pending.is_empty()));
+            thread::sleep(FLUSH_DELAY);
+            self.flush();
         }
     }
 
     /// Blocks.
     pub fn flush(&self) {
-        let mut files = lock(&self.files);
-        let lines = std::mem::take(&mut *lock(&self.pending));
-        let written = files.append(&lines);
+        let LogWriter { files, batch } = &mut *lock(&self.writer);
+        std::mem::swap(batch, &mut lock(&self.pending));
+
+        let written = batch.lines().try_for_each(|lines| files.append(&lines));
+        batch.clear();
         *lock(&self.error) = written.err().map(|error| error.to_string());
     }
 
-    fn record(&self, entry: &AccessEntry<&str>) {
-        let mut line = Vec::with_capacity(MAX_TEXT_BYTES);
-        serde_json::to_writer(&mut line, entry).expect("an entry has only texts and numbers");
-        line.push(b'\n');
-
+    fn record(&self, entry: &AccessEntry<&[u8]>) {
         let mut pending = lock(&self.pending);
         if pending.is_empty() {
             self.has_pending.notify_one();
         }
-        if pending.len() < MAX_PENDING_BYTES {
-            pending.extend_from_slice(&line);
+
+        if pending.size() < MAX_PENDING_BYTES {
+            pending.push(entry);
         } else {
             lock(&self.error).get_or_insert_with(|| "the disk is too slow".to_owned());
         }
@@ -83,7 +89,7 @@ impl AccessLog {
 
 /// A request that is recorded when this is dropped, however it ends.
 pub(crate) struct LoggedRequest {
-    log: Arc<AccessLog>,
+    log: &'static AccessLog,
     began: Instant,
     client: HeaderValue,
     method: Method,
@@ -98,7 +104,7 @@ pub(crate) struct LoggedRequest {
 
 impl LoggedRequest {
     pub fn new<B>(
-        log: Arc<AccessLog>,
+        log: &'static AccessLog,
         request: &Request<B>,
         origin: &Origin<'_>,
         host: Option<RequestHost>,
@@ -128,24 +134,20 @@ impl LoggedRequest {
 impl Drop for LoggedRequest {
     fn drop(&mut self) {
         // Java's servers put the id of a session behind a semicolon.
-        let path = self.uri.path().split(';').next().unwrap_or_default();
+        let path = self.uri.path().as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
 
         self.log.record(&AccessEntry {
             time: Timestamp::now(),
-            client: shortened(self.client.as_bytes()),
-            method: shortened(self.method.as_str().as_bytes()),
-            host: shortened(self.host.as_bytes()),
-            path: shortened(path.as_bytes()),
+            client: self.client.as_bytes(),
+            method: self.method.as_str().as_bytes(),
+            host: self.host.as_bytes(),
+            path,
             status: self.status,
             bytes: self.bytes,
             micros: self.began.elapsed().as_micros() as u64,
-            service: self.served.as_ref().map_or("", |served| &served.service),
-            task: self.upstream.as_ref().map_or("", |upstream| &upstream.task.id),
-            user_agent: self.user_agent.as_ref().map_or("", |agent| shortened(agent.as_bytes())),
+            service: self.served.as_ref().map_or(b"", |served| served.service.as_bytes()),
+            task: self.upstream.as_ref().map_or(b"", |upstream| upstream.task.id.as_bytes()),
+            user_agent: self.user_agent.as_ref().map_or(b"", HeaderValue::as_bytes),
         });
     }
-}
-
-fn shortened(text: &[u8]) -> &str {
-    text[..text.len().min(MAX_TEXT_BYTES)].utf8_chunks().next().map_or("", |chunk| chunk.valid())
 }

@@ -156,7 +156,7 @@ impl AuthGate {
 
 async fn exchange(
     service: &Destination,
-    question: Request<RequestBody>,
+    question: Box<Request<RequestBody>>,
     wait: Duration,
 ) -> Result<Response<Bytes>, AuthError> {
     let _keeps_it_awake = service.traffic.begin();

@@ -40,7 +40,9 @@ pub(crate) fn remove_alike(headers: &mut HeaderMap, names: &[HeaderName]) {
 
 /// Removes the headers that only concern one connection.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    let listed = tokens(headers, header::CONNECTION).filter(|name| headers.contains_key(*name));
+    // Nearly every message lists keep-alive, which is removed below without being looked up.
+    let listed =
+        tokens(headers, header::CONNECTION).filter(|name| *name != "keep-alive" && headers.contains_key(*name));
     for name in listed.map(str::to_owned).collect::<Vec<_>>() {
         headers.remove(name);
     }

@@ -13,7 +13,7 @@
 //! - `access` enforces the rules of all these, with `passwords` and `forward_auth`.
 //! - `forward` sends it to an `upstream` from the route's `pool`, with its `headers` and its `upload`, and passes the
 //!   `body` of the response back.
-//! - `traffic` counts it, and the `access_log` records it.
+//! - `traffic` counts it, and the `access_log` records it in a `log_batch`.
 
 #![forbid(unsafe_code)]
 
@@ -31,6 +31,7 @@ mod headers;
 mod limits;
 mod listen;
 mod lock;
+mod log_batch;
 mod log_files;
 mod origin;
 mod passwords;

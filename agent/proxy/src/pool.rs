@@ -116,7 +116,7 @@ impl TaskPool {
     /// it is idempotent, has no body, and has met a closing connection.
     pub async fn send(
         &self,
-        mut request: Request<RequestBody>,
+        mut request: Box<Request<RequestBody>>,
         preferred: Option<&str>,
         wait: Duration,
     ) -> Result<(Response<Incoming>, Lease), SendError> {
@@ -159,7 +159,7 @@ impl TaskPool {
                     if is_last_resort || matches!(failure, SendError::Unreachable { .. }) {
                         tokio::time::sleep(RECONNECT_DELAY).await;
                     }
-                    request = *unsent;
+                    request = unsent;
                     failure = SendError::Unreachable { port, source };
                 }
             }
@@ -172,12 +172,12 @@ fn is_from_tls(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
 }
 
-fn repeatable_copy(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
+fn repeatable_copy(request: &Request<RequestBody>) -> Option<Box<Request<RequestBody>>> {
     if !request.method().is_idempotent() || !request.body().is_end_stream() {
         return None;
     }
 
-    let mut copy = Request::new(RequestBody::default());
+    let mut copy = Box::new(Request::new(RequestBody::default()));
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.version_mut() = request.version();

@@ -65,7 +65,7 @@ pub fn run_if_invoked() -> Option<ExitCode> {
 fn run(daemon: &UnixStream, root: &Path, log_bytes: u64, namespace: Option<&Path>) -> io::Result<()> {
     let (identity, mut descriptors) = receive_descriptors(daemon)?;
     let log_files: Vec<File> = descriptors.drain(SOCKETS.min(descriptors.len())..).map(File::from).collect();
-    let log = log_files.try_into().ok().map(|files| Arc::new(AccessLog::new(LogFiles::new(files, log_bytes))));
+    let log_files = log_files.try_into().ok().map(|files| LogFiles::new(files, log_bytes));
     let [control, http, https] = descriptors.try_into().map_err(|_| io::Error::other("sockets are missing"))?;
 
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
@@ -74,20 +74,18 @@ fn run(daemon: &UnixStream, root: &Path, log_bytes: u64, namespace: Option<&Path
 
     let runtime = new_runtime()?;
     let workers = Workers::start(processors)?;
+    let log = log_files.map(AccessLog::start).transpose()?;
     let control = std::os::unix::net::UnixListener::from(control);
     control.set_nonblocking(true)?;
     daemon.shutdown(Shutdown::Both)?;
 
-    let server = Arc::new(Server::new(workers, log.clone())?);
+    let server = Arc::new(Server::new(workers, log)?);
     let process = ProxyProcess { server, identity, listeners: [http.into(), https.into()], owner };
-    let result = runtime.block_on(async {
-        let serving = process.run(UnixListener::from_std(control)?);
-        let Some(log) = &log else { return serving.await };
-        tokio::select! {
-            ended = serving => ended.map(|()| log.flush()),
-            () = log.keep_flushing() => Ok(()),
-        }
-    });
+    let result = runtime.block_on(async { process.run(UnixListener::from_std(control)?).await });
+
+    if let Some(log) = log {
+        log.flush();
+    }
     runtime.shutdown_background();
     result
 }

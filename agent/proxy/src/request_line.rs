@@ -29,7 +29,8 @@ impl StreamPosition {
         let mut copied = 0;
         let mut is_utf8 = None;
 
-        for (at, &byte) in bytes.iter().enumerate() {
+        let mut rest = bytes.iter().copied().enumerate();
+        while let Some((at, byte)) = self.next_relevant(&mut rest) {
             let is_refused = match (*self, byte) {
                 (Self::Path, b'<' | b'>' | b'`') | (Self::Query, b'<' | b'>' | b'"') => true,
                 (Self::Path | Self::Query, 0x80..) => !*is_utf8.get_or_insert_with(|| begins_with_utf8(&bytes[at..])),
@@ -65,6 +66,11 @@ impl StreamPosition {
     /// Returns whether the client may be in the middle of sending a request.
     pub fn may_be_in_request(self) -> bool {
         !matches!(self, Self::Method | Self::OtherProtocol)
+    }
+
+    /// Most of a head is in lines of which only the end matters.
+    fn next_relevant(self, bytes: &mut impl Iterator<Item = (usize, u8)>) -> Option<(usize, u8)> {
+        if self == Self::InLine { bytes.find(|(_, byte)| *byte == b'\n') } else { bytes.next() }
     }
 
     /// Returns `None` outside of a head.

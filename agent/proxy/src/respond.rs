@@ -44,7 +44,7 @@ pub(crate) struct TrackedBody {
 pub(crate) async fn respond(
     table: Arc<ProxyTable>,
     connection: Arc<ClientConnection>,
-    log: Option<Arc<AccessLog>>,
+    log: Option<&'static AccessLog>,
     request: Request<RequestBody>,
 ) -> Result<Response<Either<TrackedBody, CompressedBody>>, Infallible> {
     let origin = Origin::of(&connection.peer, request.headers(), &table.settings);

@@ -31,14 +31,19 @@ impl RequestHost {
         let first = fields.next();
         let authority = request.uri().authority().cloned().or_else(|| Authority::try_from(first?.as_bytes()).ok())?;
 
+        let host = authority.host();
         let port = authority.port_u16();
-        let has_junk = port.is_none() && authority.as_str().trim_end_matches(':') != authority.host();
+        let has_junk = port.is_none() && authority.as_str().trim_end_matches(':') != host;
         if fields.next().is_some() || has_junk || authority.as_str().contains('@') {
             return None;
         }
 
-        let name = authority.host().trim_end_matches('.').to_ascii_lowercase();
-        Some(Self { name, port, as_sent: HeaderValue::from_str(authority.as_str()).ok()? })
+        let name = host.trim_end_matches('.').to_ascii_lowercase();
+        let as_sent = match first {
+            Some(field) if field == authority.as_str() => field.clone(),
+            _ => HeaderValue::from_str(authority.as_str()).ok()?,
+        };
+        Some(Self { name, port, as_sent })
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
     access_log::AccessLog,
@@ -60,7 +60,7 @@ pub(crate) struct Server {
     slots: Arc<Semaphore>,
     clients: Arc<Clients>,
     tls: TlsAcceptor,
-    log: Option<Arc<AccessLog>>,
+    log: Option<&'static AccessLog>,
     workers: Workers,
 }
 
@@ -104,8 +104,16 @@ fn http_settings(peer: &Peer) -> auto::Builder<TokioExecutor> {
     http
 }
 
+async fn time_to_close(client: Arc<ClientConnection>, retiring: CancellationToken) {
+    tokio::select! {
+        () = client.is_idle_for_too_long() => {}
+        // A connection that has just been accepted may not have delivered its request yet.
+        () = async { retiring.cancelled().await; tokio::time::sleep(CLOSE_TIMEOUT).await } => {}
+    }
+}
+
 impl Server {
-    pub fn new(workers: Workers, log: Option<Arc<AccessLog>>) -> io::Result<Self> {
+    pub fn new(workers: Workers, log: Option<&'static AccessLog>) -> io::Result<Self> {
         let table = watch::Sender::default();
         let mut tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -132,7 +140,7 @@ impl Server {
     }
 
     pub fn status(&self) -> ProxyStatus {
-        self.table().status(self.log.as_ref().and_then(|log| log.error()))
+        self.table().status(self.log.and_then(AccessLog::error))
     }
 
     pub fn configure(&self, settings: ProxySettings, routes: &RouteTable) {
@@ -199,19 +207,21 @@ impl Server {
         let stream = TokioIo::new(ClientStream::new(stream, framing.clone()));
         let service = service_fn(|request| {
             framing.note(&request);
-            respond(self.table(), client.clone(), self.log.clone(), RequestBody::wrap(request))
+            respond(self.table(), client.clone(), self.log, RequestBody::wrap(request))
         });
 
         let http = http_settings(&client.peer);
         let connection = http.serve_connection_with_upgrades(stream, service);
         tokio::pin!(connection);
+
+        // In this task, its timer and its token would be polled again for every request and every response.
+        let closing = AbortOnDropHandle::new(tokio::spawn(time_to_close(client.clone(), self.retiring.clone())));
         tokio::select! {
             biased;
             _ = &mut connection => return,
-            () = client.is_idle_for_too_long() => {}
-            // A connection that has just been accepted may not have delivered its request yet.
-            () = async { self.retiring.cancelled().await; tokio::time::sleep(CLOSE_TIMEOUT).await } => {}
+            _ = closing => {}
         }
+
         connection.as_mut().graceful_shutdown();
         let abandoned = async {
             client.is_idle_for_too_long().await;

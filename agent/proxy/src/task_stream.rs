@@ -12,7 +12,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 const UNANSWERED_PROBES: u32 = 3;
@@ -31,7 +31,8 @@ enum TaskSide {
 pub(crate) struct TaskStream {
     stream: TcpStream,
     side: TaskSide,
-    node_is_down: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    /// A task of its own waits for the token, as polling that takes locks which all workers share.
+    node_is_down: Option<AbortOnDropHandle<()>>,
 }
 
 impl TaskStream {
@@ -41,12 +42,13 @@ impl TaskStream {
         sockopt::set_tcp_keepcnt(&stream, UNANSWERED_PROBES)?;
         probe_every(&stream, PROBE_INTERVAL)?;
 
-        Ok(Self { stream, side: TaskSide::Open, node_is_down: Some(Box::pin(node_is_down.cancelled_owned())) })
+        let node_is_down = AbortOnDropHandle::new(tokio::spawn(node_is_down.cancelled_owned()));
+        Ok(Self { stream, side: TaskSide::Open, node_is_down: Some(node_is_down) })
     }
 
     /// The short timeout cannot be the rule, as it also ends an upload that a healthy task pauses.
     fn watch_node(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if self.node_is_down.take_if(|down| down.as_mut().poll(cx).is_ready()).is_some() {
+        if self.node_is_down.take_if(|down| Pin::new(down).poll(cx).is_ready()).is_some() {
             sockopt::set_tcp_user_timeout(&self.stream, SUSPECT_TIMEOUT.as_millis() as u32)?;
             probe_every(&self.stream, SUSPECT_PROBE_INTERVAL)?;
         }

@@ -64,8 +64,9 @@ impl Transport {
         }
     }
 
-    /// Puts a request that has a `Host` field into the form of this protocol.
-    pub fn frame(&self, mut head: Parts, body: RequestBody) -> http::Result<Request<RequestBody>> {
+    /// Puts a request that has a `Host` field into the form of this protocol. It is boxed because each future that it
+    /// passes through would otherwise have space for a copy.
+    pub fn frame(&self, mut head: Parts, body: RequestBody) -> http::Result<Box<Request<RequestBody>>> {
         let mut uri = http::uri::Parts::default();
         uri.path_and_query = head.uri.into_parts().path_and_query;
 
@@ -83,7 +84,7 @@ impl Transport {
         }
 
         head.uri = Uri::from_parts(uri)?;
-        Ok(Request::from_parts(head, body))
+        Ok(Box::new(Request::from_parts(head, body)))
     }
 
     pub async fn connect(&self, address: SocketAddr, node_is_down: CancellationToken) -> io::Result<RequestSender> {
@@ -147,11 +148,11 @@ impl RequestSender {
 
     pub async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: Box<Request<RequestBody>>,
     ) -> Result<Response<Incoming>, Box<TrySendError<Request<RequestBody>>>> {
         match self {
-            Self::Http1(sender) => Ok(sender.try_send_request(request).await?),
-            Self::Http2(sender) => Ok(sender.try_send_request(request).await?),
+            Self::Http1(sender) => Ok(sender.try_send_request(*request).await?),
+            Self::Http2(sender) => Ok(sender.try_send_request(*request).await?),
         }
     }
 }

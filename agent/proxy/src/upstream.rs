@@ -51,11 +51,15 @@ pub(crate) struct Upstream {
     keeps_connections: AtomicBool,
     /// Cancelled when requests wait for the task's successor, which may be waiting for the task's streams to end.
     pub in_the_way: CancellationToken,
-    /// For each worker, the most recently used last.
-    idle: [Mutex<VecDeque<(Instant, RequestSender)>>; MAX_WORKERS],
+    idle: [IdleConnections; MAX_WORKERS],
     reachability: Mutex<Reachability>,
     news: Arc<Notify>,
 }
+
+/// Those of one worker, the most recently used last. The alignment keeps workers from writing to one cache line.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct IdleConnections(Mutex<VecDeque<(Instant, RequestSender)>>);
 
 #[derive(Debug, Default)]
 struct Reachability {
@@ -117,7 +121,7 @@ impl Upstream {
 
     pub fn close_idle_connections(&self) {
         for idle in &self.idle {
-            lock(idle).retain(|(since, _)| since.elapsed() < REUSED_FOR);
+            lock(&idle.0).retain(|(since, _)| since.elapsed() < REUSED_FOR);
         }
     }
 
@@ -127,7 +131,7 @@ impl Upstream {
     }
 
     fn take_idle(&self, reuse: Reuse) -> Option<RequestSender> {
-        let mut idle = lock(&self.idle[workers::current()]);
+        let mut idle = lock(&self.idle[workers::current()].0);
         loop {
             let (since, sender) = match reuse {
                 Reuse::None => return None,
@@ -144,7 +148,7 @@ impl Upstream {
     }
 
     fn keep_idle(&self, sender: RequestSender) {
-        lock(&self.idle[workers::current()]).push_back((Instant::now(), sender));
+        lock(&self.idle[workers::current()].0).push_back((Instant::now(), sender));
     }
 
     async fn connect(&self, transport: &Transport) -> io::Result<RequestSender> {
@@ -167,7 +171,7 @@ pub(crate) struct Lease {
 impl Lease {
     pub async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: Box<Request<RequestBody>>,
         transport: &Transport,
         reuse: Reuse,
     ) -> Result<Response<Incoming>, AttemptError> {
@@ -177,7 +181,7 @@ impl Lease {
             Some(sender) => sender,
             None => match self.upstream.connect(transport).await {
                 Ok(sender) => sender,
-                Err(error) => return Err(AttemptError::NotSent(Box::new(request), error)),
+                Err(error) => return Err(AttemptError::NotSent(request, error)),
             },
         };
 
