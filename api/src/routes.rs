@@ -225,7 +225,9 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/volumes/{name}/archive", || {
         get(hoist::volume_archives::export).put(hoist::volume_archives::import)
     }),
-    here("/hoist/v1/volumes/{name}/pass", || get(hoist::volume_steps::send).put(hoist::volume_steps::receive)),
+    here("/hoist/v1/volumes/{name}/pass", || {
+        get(hoist::volume_steps::send).put(hoist::volume_steps::receive).post(hoist::direct_passes::step)
+    }),
     here("/hoist/v1/volumes/step", || post(hoist::volume_steps::step)),
     leader("/hoist/v1/deleted-volumes", || get(hoist::deleted_volumes::list)).on_get(ANY_ROLE),
     leader("/hoist/v1/deleted-volumes/{name}/undelete", || post(hoist::deleted_volumes::undelete))

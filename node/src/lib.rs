@@ -16,6 +16,7 @@ mod kept_projects;
 mod lock;
 mod moved;
 mod node_api;
+mod passes;
 mod remotes;
 mod renew;
 mod repair;
@@ -51,6 +52,7 @@ pub use error::MemberError;
 pub use hoist_agent::{standalone_network_spec, status_of_container};
 pub use images::ImageLookupResponse;
 pub use node_api::{NodeApi, NodeApiAccess};
+pub use passes::{PassSource, VolumePass};
 pub use restore::SnapshotRestoreOptions;
 pub use supervisor::Supervisor;
 

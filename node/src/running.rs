@@ -15,7 +15,7 @@ use tracing::Instrument;
 
 use super::{
     JoinedCluster, Member, MemberError, MemberSnapshot, MembershipCommand, disk_age, file::NodeFile, generation,
-    images::PeerImageSockets, kept_projects, moved, remotes::Remotes, renew, repair, serve, tunnel,
+    images::PeerImageSockets, kept_projects, moved, passes, remotes::Remotes, renew, repair, serve, tunnel,
 };
 
 /// A node's running manager, agent and port.
@@ -314,6 +314,7 @@ impl RunningNode {
         }
         let routes = manager.as_ref().map_or_else(Routes::default, Manager::routes);
         let routes = routes.add_service(tunnel::TunnelService::new(member.clone(), cancel.clone()).server());
+        let routes = passes::add_routes(routes, member.inner.parts.engine.clone());
         match listener {
             Ok(listener) => tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone())),
             Err(error) => {

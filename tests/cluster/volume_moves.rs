@@ -182,6 +182,30 @@ volumes: {data: {}, other: {}}
     assert_eq!((&trace(&shop, "counts")[3], shop.node_of("shop_db").as_str()), (&trace(&shop, "counts")[4], "w1"));
 }
 
+#[test]
+fn data_passes_through_the_leader_only_if_the_nodes_cannot_reach_each_other() {
+    const BALLAST_MEGABYTES: u32 = 16;
+    let shop = ShopLab::new(1, 2);
+    start(&shop, &COUNTER_YAML.replace("3s", "0s"));
+    add_ballast(&shop, BALLAST_MEGABYTES);
+
+    let received_by_leader = || -> u64 {
+        let counters = shop.lab(&["exec", "m1", "cat", "/proc/net/dev"]).ok();
+        let line = counters.lines().find_map(|line| line.trim_start().strip_prefix("eth0:")).unwrap();
+        line.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let is_relayed_to = |node: &str| {
+        let before = received_by_leader();
+        shop.m1(&format!("volume move shop_data {node}")).ok();
+        assert_eq!(only_copy(&shop), node);
+        received_by_leader() - before >= u64::from(BALLAST_MEGABYTES) << 20
+    };
+    assert!(!is_relayed_to("w2"));
+
+    shop.lab(&["cut", "w1", "--from", "w2"]).ok();
+    assert!(is_relayed_to("w1"));
+}
+
 /// Kills a machine during the first pass of a move, and again while the service is being stopped.
 fn survives_the_loss_of(managers: usize, victim: impl Fn(&ShopLab, &str, &str) -> String) {
     let shop = ShopLab::new(managers, 2);

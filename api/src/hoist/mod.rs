@@ -7,6 +7,7 @@
 //! - [`dashboard`]: turns the dashboard on and off.
 //! - [`data`]: where the data of services is, and the order to give it up. [`deleted_volumes`]: the trash.
 //! - [`devices`]: the devices, their activity and their holders; sets devices aside.
+//! - [`direct_passes`]: has the target of a volume's move fetch the data from its source.
 //! - [`distribution`]: brings images to nodes before tasks need them. [`image_copies`]: those that a node holds for others.
 //! - [`jobs`]: jobs, the queue's rules, and usage. [`job_images`]: the images that users send for their own jobs.
 //! - [`logs`]: finds lines in the logs of containers. [`access_log`]: the requests that the proxies have answered.
@@ -34,6 +35,7 @@ mod data_calls;
 pub mod deleted_paths;
 pub mod deleted_volumes;
 pub mod devices;
+pub mod direct_passes;
 pub mod distribution;
 pub mod exec;
 pub mod image_copies;

@@ -14,6 +14,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use hoist_cluster::VolumePass;
 use hoist_proto::{
     id::NodeId,
     label,
@@ -27,6 +28,7 @@ use tokio_util::io::{ReaderStream, SyncIoBridge};
 
 use super::{
     data_calls::{FindMissingData, ForgetData, HasRestic, ListDeleted, MeasureData, ReleaseAnonymous, Undelete},
+    direct_passes,
     node_call::{NodeCall, call_node, is_own, lost, refused_here, removed, request_failed},
 };
 use crate::{
@@ -45,11 +47,23 @@ const STREAM_BUFFER_BYTES: usize = 256 << 10;
 pub struct VolumeWork {
     /// By the id of a move.
     progress: Mutex<HashMap<String, VolumeProgress>>,
+    /// By the id of a move. It is chosen once, since a check that times out would lengthen the services' pause.
+    routes: Mutex<HashMap<String, DataRoute>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DataRoute {
+    Direct,
+    ThroughLeader,
 }
 
 impl VolumeWork {
     fn all(&self) -> MutexGuard<'_, HashMap<String, VolumeProgress>> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn routes(&self) -> MutexGuard<'_, HashMap<String, DataRoute>> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn report(&self, key: &str, state: &str, done: u64, total: u64) {
@@ -62,6 +76,7 @@ impl VolumeWork {
 
     pub fn forget(&self, key: &str) {
         self.all().remove(key);
+        self.routes().remove(key);
     }
 }
 
@@ -255,8 +270,7 @@ pub async fn examine_on(state: &ApiState, node: &NodeId, volumes: Vec<String>) -
     call_node(state, &find_node(state, node)?, Examine { volumes }).await
 }
 
-/// Copies a pass of a move from one node to another, through this one: workers may not ask each other for files. `count`
-/// gets the size of each part.
+/// Copies a pass of a move from one node to another. `count` gets the size of each part.
 ///
 /// # Errors
 /// Fails if either node does.
@@ -268,6 +282,29 @@ pub async fn copy_pass(
     count: impl Fn(usize) + Send + 'static,
 ) -> Result<(), VolumeStepError> {
     let (source, target) = (find_node(state, from)?, find_node(state, to)?);
+    let pass = VolumePass { move_id: id.to_owned(), volume: name.to_owned(), is_first };
+
+    let chosen = state.volume_work.routes().get(id).copied();
+    let route = match chosen {
+        Some(route) => route,
+        None if direct_passes::is_possible(state, &source, &target, name).await => DataRoute::Direct,
+        None => DataRoute::ThroughLeader,
+    };
+    state.volume_work.routes().insert(id.to_owned(), route);
+
+    match route {
+        DataRoute::Direct => direct_passes::copy(state, &source, &target, pass, count).await,
+        DataRoute::ThroughLeader => relay_pass(state, source, target, pass, count).await,
+    }
+}
+
+async fn relay_pass(
+    state: &ApiState,
+    source: Node,
+    target: Node,
+    VolumePass { move_id: id, volume: name, is_first }: VolumePass,
+    count: impl Fn(usize) + Send + 'static,
+) -> Result<(), VolumeStepError> {
     let path = format!("/hoist/v1/volumes/{name}/pass?move={id}&first={is_first}");
     let ask = async |node: &Node, method: &str, body: Body| {
         let request = Request::builder()
@@ -279,12 +316,12 @@ pub async fn copy_pass(
     };
     let copying = async {
         let body = match is_own(state, &source) {
-            true => sent_pass(state, id.to_owned(), name.to_owned(), is_first),
+            true => sent_pass(state, id.clone(), name.clone(), is_first),
             false => ask(&source, "GET", Body::empty()).await?,
         };
         let body = Body::from_stream(body.into_data_stream().inspect_ok(move |part| count(part.len())));
         match is_own(state, &target) {
-            true => receive_pass(state, id.to_owned(), name.to_owned(), is_first, body)
+            true => receive_pass(state, id.clone(), name.clone(), is_first, body)
                 .await
                 .map_err(|error| refused_here(&target, error)),
             false => ask(&target, "PUT", body).await.map(drop),

@@ -19,6 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often an idle connection is checked.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Each frame costs the sender a system call. This is about as much as TLS takes at once.
+const BULK_FRAME_BYTES: u32 = 63 << 10;
 
 /// The node that a connection must reach; any other is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,12 +121,22 @@ impl NodeLink {
 
     /// Returns a channel to `address` (`host:port`) that connects when it is used, and again after it breaks.
     pub fn channel(&self, address: &str, to: DialTarget) -> Channel {
+        dial(self.connector(address, to))
+    }
+
+    /// Like [`Self::channel`], for one large download.
+    pub fn bulk_channel(&self, address: &str, to: DialTarget) -> Channel {
+        let endpoint = endpoint().max_frame_size(BULK_FRAME_BYTES);
+        lazy_channel(&endpoint, self.connector(address, to))
+    }
+
+    fn connector(&self, address: &str, to: DialTarget) -> ConnectFn {
         let link = self.clone();
         let address = address.to_owned();
-        dial(Arc::new(move || {
+        Arc::new(move || {
             let (link, address, name) = (link.clone(), address.clone(), to.name());
             Box::pin(async move { link.connect(&address, name).await.map(PeerConnection::anonymous) })
-        }))
+        })
     }
 }
 
@@ -157,12 +169,15 @@ async fn connect(
 }
 
 fn dial(connect: ConnectFn) -> Channel {
+    lazy_channel(&endpoint(), connect)
+}
+
+fn endpoint() -> Endpoint {
     // This address is only for display; the connector has the real one.
-    let endpoint = Endpoint::from_static("http://node.hoist")
+    Endpoint::from_static("http://node.hoist")
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(4 << 20);
-    lazy_channel(&endpoint, connect)
+        .initial_connection_window_size(4 << 20)
 }

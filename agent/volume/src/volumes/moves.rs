@@ -7,10 +7,16 @@ use std::{
     collections::{HashMap, HashSet},
     io::{Read, Write},
     path::PathBuf,
-    sync::{Arc, MutexGuard, PoisonError},
+    sync::{
+        Arc, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
-use hoist_proto::spec::{Claim, DeletionCause, VolumeFacts, VolumeSpec};
+use hoist_proto::{
+    id::NodeId,
+    spec::{Claim, DeletionCause, VolumeFacts, VolumeSpec},
+};
 use hoist_toolbox::{AtomicWrite, CleanUp, json};
 
 use super::{
@@ -31,8 +37,31 @@ pub(super) struct MovesInProgress {
     /// By the id of the move and the name of the volume.
     senders: HashMap<(String, String), TreeSender>,
     receivers: HashMap<String, Arc<StagingDirectory>>,
+    /// The node that may fetch the next pass, and whether that is the first. The keys are those of the senders.
+    offers: HashMap<(String, String), (NodeId, bool)>,
+    /// By the id of the move. It lasts as long as the request that fetches.
+    fetches: HashMap<String, Weak<FetchProgress>>,
     /// A request of a former leader may arrive after its move was given up.
     abandoned: HashSet<String>,
+}
+
+/// How much of a pass has been fetched from its source.
+#[derive(Debug, Default)]
+pub struct FetchProgress {
+    bytes: AtomicU64,
+    is_abandoned: AtomicBool,
+}
+
+impl FetchProgress {
+    /// Returns whether the rest is still wanted.
+    pub fn add(&self, bytes: usize) -> bool {
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        !self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
 }
 
 impl VolumeStore {
@@ -65,6 +94,43 @@ impl VolumeStore {
     /// Fails if there is one with files or users.
     pub fn check_can_arrive(&self, name: &str) -> Result<(), Error> {
         self.entries().get(name).map_or(Ok(()), check_fillable).and_then(|()| self.check_not_sealed(name))
+    }
+
+    /// Lets one node fetch the next pass.
+    ///
+    /// # Errors
+    /// Fails if the move was given up.
+    pub fn offer_pass(&self, id: &str, name: &str, is_first: bool, target: NodeId) -> Result<(), Error> {
+        self.moves(id)?.offers.insert((id.to_owned(), name.to_owned()), (target, is_first));
+        Ok(())
+    }
+
+    /// Ends the offer of a pass to `caller`, and returns whether it is the first. Returns `None` if there is no such offer.
+    pub fn accept_offer(&self, id: &str, name: &str, caller: &NodeId) -> Option<bool> {
+        let key = (id.to_owned(), name.to_owned());
+        let mut moves = self.moves(id).ok()?;
+
+        moves.offers.get(&key).filter(|(target, _)| target == caller)?;
+        moves.offers.remove(&key).map(|(_, is_first)| is_first)
+    }
+
+    /// Notes that this node fetches a pass, for as long as the result is kept.
+    ///
+    /// # Errors
+    /// Fails if the move was given up.
+    pub fn begin_fetch(&self, id: &str) -> Result<Arc<FetchProgress>, Error> {
+        let progress = Arc::default();
+        let mut moves = self.moves(id)?;
+
+        moves.fetches.retain(|_, other| other.strong_count() > 0);
+        moves.fetches.insert(id.to_owned(), Arc::downgrade(&progress));
+        Ok(progress)
+    }
+
+    /// Returns how much has arrived of the pass that is being fetched.
+    pub fn fetched_bytes(&self, id: &str) -> u64 {
+        let fetch = self.moves(id).ok().and_then(|moves| moves.fetches.get(id)?.upgrade());
+        fetch.map_or(0, |fetch| fetch.bytes())
     }
 
     /// Sends a pass. It is the last one if the volume is sealed.
@@ -229,6 +295,10 @@ impl VolumeStore {
         let received = self.moves(id).ok().and_then(|mut moves| {
             moves.abandoned.insert(id.to_owned());
             moves.senders.retain(|(other, _), _| other != id);
+            moves.offers.retain(|(other, _), _| other != id);
+            if let Some(fetch) = moves.fetches.remove(id).as_ref().and_then(Weak::upgrade) {
+                fetch.is_abandoned.store(true, Ordering::Relaxed);
+            }
             moves.receivers.remove(id)
         });
         for name in names.iter().filter(|name| self.is_sealed_by(id, name)) {
@@ -238,5 +308,29 @@ impl VolumeStore {
         drop(received);
         erase(&arrived).or_warn("remove the copy of a move", &arrived);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offer_holds_for_one_node_one_volume_and_one_pass() {
+        let root = tempfile::tempdir().unwrap();
+        let store = VolumeStore::open(root.path()).unwrap();
+        let (target, other) = (NodeId::random(), NodeId::random());
+
+        store.offer_pass("move", "data", true, target.clone()).unwrap();
+        assert_eq!(store.accept_offer("move", "data", &other), None);
+        assert_eq!(store.accept_offer("move", "logs", &target), None);
+        assert_eq!(store.accept_offer("move", "data", &target), Some(true));
+        assert_eq!(store.accept_offer("move", "data", &target), None);
+
+        store.offer_pass("move", "data", false, target.clone()).unwrap();
+        let fetch = store.begin_fetch("move").unwrap();
+        store.abandon("move", &[]).unwrap();
+        assert_eq!(store.accept_offer("move", "data", &target), None);
+        assert!(!fetch.add(1));
     }
 }
