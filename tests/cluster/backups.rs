@@ -2,6 +2,7 @@
 
 mod coverage;
 mod drills;
+mod increments;
 mod jobs;
 mod keeping;
 

@@ -23,6 +23,14 @@ pub enum BackupError {
     Freeze(#[source] EngineError),
     #[error("a container was started while its data was being copied; try again")]
     StartedMeanwhile,
+    #[error(
+        "a file was changed during the backup and has kept its size and its time; try again, which reads all files"
+    )]
+    ChangedUnnoticed,
+    #[error(
+        "restic has taken {taken} files from the last backup instead of {expected}; try again, which reads all files"
+    )]
+    ParentNotUsed { taken: u64, expected: u64 },
     #[error("container {container} has {data} mounted, and belongs to no service; stop it first")]
     NotStoppable { container: String, data: String },
     #[error("{0} is in use; stop its services first, or restore it under another name with --as")]

@@ -49,10 +49,10 @@ impl NodeBackups {
             lock(&session.copies).insert(volume.clone(), DataCopy::Complete(staged));
         } else {
             let source = CopySource { kind: DataKind::Volume, source: volume.clone(), mode };
-            self.prepare(&session, PrepareCopies { sources: vec![source] }).await?;
+            self.prepare(&session, PrepareCopies { sources: vec![source], target: None }).await?;
         }
 
-        let stored = self.repository(&session, &target).store(&directory_of(&session, &volume)?, &tags).await;
+        let stored = self.repository(&session, &target).store(&directory_of(&session, &volume)?, &tags, None).await;
         session.end().await;
         stored
     }

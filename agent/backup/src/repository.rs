@@ -31,7 +31,22 @@ struct StatusLine {
     #[serde(alias = "bytes_restored")]
     bytes_done: u64,
     total_bytes: u64,
+    files_unmodified: u64,
     snapshot_id: Option<String>,
+}
+
+/// The output of `restic stats --json`.
+#[derive(Debug, Deserialize)]
+struct SnapshotStats {
+    total_blob_count: u64,
+}
+
+/// A snapshot from which restic takes the files that have the same size and modification time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ParentSnapshot<'a> {
+    pub(crate) id: &'a str,
+    /// How many of them there are.
+    pub(crate) unchanged_files: u64,
 }
 
 /// Returns restic's name for a target's address.
@@ -83,11 +98,27 @@ impl Repository<'_> {
         Ok(tags::read(listed.unwrap_or_default()))
     }
 
-    /// Stores a directory under its own name, and returns the id of the snapshot.
-    pub(crate) async fn store(self, directory: &Path, tags: &[String]) -> Result<String, BackupError> {
+    /// Returns whether a snapshot exists, all its directories can be read, and the index has all its data.
+    pub(crate) async fn is_whole(self, id: &str) -> bool {
+        let mut stats = None;
+        let arguments = ["stats", "--json", "--no-lock", "--mode", "raw-data", "--", id];
+        let on_line = |line: &str| stats = json::from_str::<SnapshotStats>(line).ok().or(stats.take());
+        let exit = self.run_in(Path::new("/"), &arguments, on_line).await;
+
+        // restic also succeeds if there is no such snapshot.
+        exit.is_ok_and(|exit| exit.status.success()) && stats.is_some_and(|stats| stats.total_blob_count > 0)
+    }
+
+    /// Stores a directory under its own name, and returns the id of the snapshot. Without a parent, all files are read.
+    pub(crate) async fn store(
+        self,
+        directory: &Path,
+        tags: &[String],
+        parent: Option<ParentSnapshot<'_>>,
+    ) -> Result<String, BackupError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
-            match self.store_once(directory, tags).await {
+            match self.store_once(directory, tags, parent).await {
                 Err(BackupError::Restic { why, .. }) if why.contains("already locked") && Instant::now() < deadline => {
                     self.progress.show("Waiting for another restic to release the target", 0, 0);
                     self.remove_stale_locks().await?;
@@ -98,21 +129,46 @@ impl Repository<'_> {
         }
     }
 
-    async fn store_once(self, directory: &Path, tags: &[String]) -> Result<String, BackupError> {
-        let parent = directory.parent().unwrap_or(directory);
+    async fn store_once(
+        self,
+        directory: &Path,
+        tags: &[String],
+        parent: Option<ParentSnapshot<'_>>,
+    ) -> Result<String, BackupError> {
         let name = directory.file_name().unwrap_or_default().to_string_lossy();
         let tags = tags.join(",");
 
-        // Times do not show every write through `mmap`, so all files are read. Only new content is uploaded.
-        let arguments = ["backup", "--json", "--force", "--host", SNAPSHOT_HOST, "--tag", &tags, "--", &name];
-        let mut stored = None;
-        let on_line = |line: &str| stored = self.show("Uploading", line).snapshot_id.or(stored.take());
-        let exit = self.run_in(parent, &arguments, on_line).await?;
+        let mut arguments = vec!["backup", "--json", "--host", SNAPSHOT_HOST, "--tag", &tags];
+        match parent {
+            // Each copy has new inodes.
+            Some(parent) => arguments.extend(["--parent", parent.id, "--ignore-inode", "--ignore-ctime"]),
+            // restic's own choice would trust times, which do not show every write through `mmap`.
+            None => arguments.push("--force"),
+        }
+        arguments.extend(["--", &name]);
+
+        let mut summary = StatusLine::default();
+        let on_line = |line: &str| {
+            let status = self.show("Uploading", line);
+            if status.snapshot_id.is_some() {
+                summary = status;
+            }
+        };
+        let exit = self.run_in(directory.parent().unwrap_or(directory), &arguments, on_line).await?;
+
+        // restic may have read a hole that only stands for a file.
+        let taken = summary.files_unmodified;
+        if let Some((id, parent)) = summary.snapshot_id.as_ref().zip(parent)
+            && taken != parent.unchanged_files
+        {
+            self.run(&["forget", id]).await?;
+            return Err(BackupError::ParentNotUsed { taken, expected: parent.unchanged_files });
+        }
 
         let lacks_only_vanished = exit.status.code() == Some(INCOMPLETE_EXIT_CODE)
             && exit.complaints.vanished_files > 0
             && exit.complaints.unreadable_files == 0;
-        match stored {
+        match summary.snapshot_id {
             Some(id) if exit.status.success() || lacks_only_vanished => return Ok(id),
             // A snapshot that lacks files must not be taken for the newest backup.
             Some(id) => self.run(&["forget", &id]).await?,

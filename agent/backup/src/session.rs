@@ -15,7 +15,7 @@ use hoist_volume::CopyProgress;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::{copy::DataCopy, download::Download, writers::FrozenWriters};
+use crate::{copy::DataCopy, download::Download, upload::BackupHistory, writers::FrozenWriters};
 
 /// Long enough for the next leader to install what has been downloaded.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,6 +60,8 @@ pub(crate) struct Session {
     pub(crate) frozen: Mutex<Option<FrozenWriters>>,
     /// By source.
     pub(crate) copies: Mutex<BTreeMap<String, DataCopy>>,
+    /// By source.
+    pub(crate) histories: Mutex<BTreeMap<String, BackupHistory>>,
     /// By the id of the snapshot. It stays locked while they are installed.
     pub(crate) downloads: Mutex<BTreeMap<String, Download>>,
 }

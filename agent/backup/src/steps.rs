@@ -15,12 +15,14 @@ use serde_json::Value;
 
 use crate::{
     BackupError,
+    baseline::BaselineFile,
     copy::{DataCopy, locate},
     download, drill, dump,
     repository::Repository,
     restic,
     session::{Progress, Session, lock},
     tags,
+    upload::{BackupHistory, TreeUpload},
     writers::{FrozenWriters, running_users},
 };
 
@@ -75,14 +77,14 @@ impl NodeBackups {
     pub async fn copy_volume(&self, name: &str) -> Result<StagingDirectory, BackupError> {
         let store = self.engine.volumes().clone();
         let source = CopySource { kind: DataKind::Volume, source: name.to_owned(), mode: BackupMode::Freeze };
-        let begun = blocking(move || DataCopy::begin(&store, &source, &CopyProgress::default())).await?;
+        let begun = blocking(move || DataCopy::begin(&store, &source, None, &CopyProgress::default())).await?;
 
         let frozen = FrozenWriters::freeze(&self.engine, vec![name.to_owned()]).await?;
         let finished = blocking(move || begun.finish(&CopyProgress::default())).await?;
         frozen.thaw(&self.engine).await?;
 
         match finished {
-            DataCopy::Complete(staging) => Ok(staging),
+            DataCopy::Complete(staging) | DataCopy::Comparable { staging, .. } => Ok(staging),
             DataCopy::Live(_) | DataCopy::Begun { .. } => Err(BackupError::SessionLost),
         }
     }
@@ -195,7 +197,6 @@ impl NodeBackups {
         for source in call.sources {
             let name = source.source.clone();
             let store = self.engine.volumes().clone();
-            let files = session.progress.files.clone();
             if source.mode == BackupMode::Stop {
                 self.check_stoppable(&name).await?;
             }
@@ -205,11 +206,42 @@ impl NodeBackups {
                     blocking(move || locate(&store, &source)).await?;
                     DataCopy::Complete(dump::dump(&self.engine, &name, &service, &command, &session.progress).await?)
                 }
-                _ => blocking(move || DataCopy::begin(&store, &source, &files)).await?,
+                _ => self.begin_copy(session, source, call.target.as_ref()).await?,
             };
             lock(&session.copies).insert(name, copy);
         }
         Ok(())
+    }
+
+    async fn begin_copy(
+        &self,
+        session: &Session,
+        source: CopySource,
+        target: Option<&BackupTarget>,
+    ) -> Result<DataCopy, BackupError> {
+        let name = source.source.clone();
+        let file = target.and_then(|target| BaselineFile::new(&self.cache, &target.address, &name));
+        let loading = file.clone().filter(|_| source.mode.has_moment());
+        let baseline = blocking(move || loading?.load()).await;
+
+        // The snapshot is nearly always there, so the copy does not wait for the check.
+        let store = self.engine.volumes().clone();
+        let files = session.progress.files.clone();
+        let earlier = baseline.as_ref().map(|baseline| baseline.manifest.clone());
+        let copying = blocking(move || DataCopy::begin(&store, &source, earlier, &files));
+        let checking = async {
+            let (baseline, target) = baseline.zip(target)?;
+            self.repository(session, target).is_whole(&baseline.snapshot).await.then_some(baseline)
+        };
+        let (copy, baseline) = tokio::join!(copying, checking);
+
+        let mut copy = copy?;
+        let earlier = baseline.as_ref().map(|baseline| baseline.manifest.clone());
+        lock(&session.histories).extend(file.map(|file| (name.clone(), BackupHistory { file, baseline })));
+
+        let store = self.engine.volumes().clone();
+        let files = session.progress.files.clone();
+        blocking(move || copy.fill_omissions(&store, &name, earlier.as_deref(), &files).map(|()| copy)).await
     }
 
     async fn check_stoppable(&self, source: &str) -> Result<(), BackupError> {
@@ -251,7 +283,11 @@ impl NodeBackups {
         let source = &call.note.part.source;
         session.progress.show("Uploading", 0, 0);
         let repository = self.repository(session, &call.target);
-        let id = repository.store(&directory_of(session, source)?, &tags::of_note(&call.note)).await?;
+        let tags = tags::of_note(&call.note);
+        let id = match tree_upload(session, source) {
+            Some(upload) => upload.store(repository, &tags).await?,
+            None => repository.store(&directory_of(session, source)?, &tags, None).await?,
+        };
 
         let copy = lock(&session.copies).remove(source);
         blocking(move || drop(copy)).await;
@@ -265,12 +301,22 @@ impl NodeBackups {
         fs_err::tokio::write(directory.join("key"), format!("{}\n", call.key.0)).await?;
         fs_err::tokio::write(directory.join("swarm.snapshot"), call.snapshot).await?;
 
-        self.repository(session, &call.target).store(&directory, &tags::of_state(&call.origin)).await
+        self.repository(session, &call.target).store(&directory, &tags::of_state(&call.origin), None).await
     }
 }
 
 pub(crate) fn directory_of(session: &Session, source: &str) -> Result<PathBuf, BackupError> {
     lock(&session.copies).get(source).and_then(DataCopy::directory).ok_or(BackupError::SessionLost)
+}
+
+/// Returns the upload of a copy that can be compared with the last backup.
+fn tree_upload(session: &Session, source: &str) -> Option<TreeUpload> {
+    let history = lock(&session.histories).get(source).cloned()?;
+    let copies = lock(&session.copies);
+    let DataCopy::Comparable { original, staging, files } = copies.get(source)? else { return None };
+
+    let history = BackupHistory { baseline: history.baseline.filter(|_| staging.keeps_exact_times()), ..history };
+    Some(TreeUpload { original: original.clone(), directory: staging.data(), files: files.clone(), history })
 }
 
 async fn finish_copies(session: Arc<Session>) -> Result<(), BackupError> {

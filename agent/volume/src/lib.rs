@@ -22,13 +22,15 @@ mod model;
 mod volumes;
 
 pub use copy::{
-    CopyError, CopyProgress, TreeContent, TreeSender, TreeSummary, copy_file, copy_tree, dig_holes, measure,
-    receive_tree, survey, verify_tree,
+    CopiedFiles, CopyError, CopyProgress, Lookalikes, SyncPoint, TreeContent, TreeManifest, TreeSender, TreeSummary,
+    clone_tree, copy_file, copy_tree, dig_holes, measure, receive_tree, survey, verify_tree,
 };
 pub use error::Error;
 pub use first_copy::InitialVolumeCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
-pub use volumes::{Absence, DirectoryPermissions, PendingClaim, ReservedSpace, StagingDirectory, VolumeStore, subpath};
+pub use volumes::{
+    Absence, DirectoryPermissions, FetchProgress, PendingClaim, ReservedSpace, StagingDirectory, VolumeStore, subpath,
+};
 
 /// The label of a copied volume, with the [`TreeSummary::fingerprint`] that its source had.
 pub const COPY_FINGERPRINT_LABEL: &str = "hoist.copy.fingerprint";

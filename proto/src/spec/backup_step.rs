@@ -88,6 +88,9 @@ pub struct ListSnapshots {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PrepareCopies {
     pub sources: Vec<CopySource>,
+    /// With it, a node may leave out of its copies what the target has. Leaders before 0.16 do not name it.
+    #[serde(default)]
+    pub target: Option<BackupTarget>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

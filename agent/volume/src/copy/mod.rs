@@ -5,7 +5,11 @@
 //! control the source, so it is walked by descriptors and links are never followed. It is only read.
 //!
 //! [`TreeSender`] copies a tree that is in use, in several passes, each of which sends only the blocks that have changed.
+//! A [`TreeManifest`] describes a copy, so that a later one can leave out what has not changed.
 
+mod blocks;
+mod change_time;
+mod manifest;
 mod message;
 mod node;
 mod receive;
@@ -28,11 +32,13 @@ use rustix::fs::FileType;
 use self::node::Node;
 pub(crate) use self::write::copy_attributes;
 pub use self::{
+    change_time::SyncPoint,
+    manifest::{CopiedFiles, Lookalikes, TreeManifest},
     receive::receive_tree,
     send::TreeSender,
     survey::{TreeContent, dig_holes, survey},
     verify::verify_tree,
-    write::{copy_file, copy_tree},
+    write::{clone_tree, copy_file, copy_tree},
 };
 
 /// The maximum depth of a tree. Each level holds two descriptors.
@@ -181,5 +187,7 @@ fn add_directory(
     Ok(())
 }
 
+#[cfg(test)]
+mod manifest_tests;
 #[cfg(test)]
 mod passes_tests;

@@ -1,60 +1,63 @@
 //! Sends a tree that is in use, and later what has changed in it.
 //!
-//! A file is only skipped if its change time proves that it is as it was sent. Writes through `mmap` set that time only
-//! when they make a clean page dirty. So each pass first has all pages written to the disk, and trusts no time that is
-//! later than that.
+//! A file is only skipped if its change time proves that it is as it was sent; `change_time` says when it does.
 
 use std::{
     collections::HashMap,
     ffi::{CStr, CString},
     fs::File,
     io::{self, Write},
-    os::{
-        fd::{AsFd, BorrowedFd},
-        unix::fs::FileExt,
-    },
+    os::fd::{AsFd, BorrowedFd},
     path::{Path, PathBuf},
-    sync::atomic::Ordering,
-    time::{Duration, SystemTime},
+    sync::{Arc, atomic::Ordering},
 };
 
 use rustix::{
     fs::{FileType, Statx},
     io::Errno,
 };
-use sha2::{Digest, Sha256};
 
 use super::{
-    CopyError, CopyProgress, failed,
+    CopyError, CopyProgress,
+    blocks::{self, Digest, PAGE_BYTES, is_zero},
+    change_time::{SyncPoint, signature},
+    failed,
+    manifest::{CopiedContent, CopiedFile, CopiedFiles, TreeManifest},
     message::{BLOCK_BYTES, Message},
     node::{self, InodeId, Node},
 };
 
-/// ext4, XFS and btrfs. On others, every file is read again in every pass.
-const FILE_SYSTEMS_THAT_TRACK_MMAP: [i64; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
-/// The kernel's timestamps are coarse, and a write sets them before it has copied its data.
-const TIMESTAMP_MARGIN: Duration = Duration::from_secs(2);
-pub(super) const PAGE_BYTES: usize = 4096;
-
-/// `None` stands for zeros that the receiver has as a hole.
-type BlockDigest = Option<[u8; 16]>;
-
-/// What the receiver has of a file.
-#[derive(Debug, Default)]
-struct SentFile {
-    /// The inode, size and change time with which the file is certain to be the same.
-    unchanged_with: Option<(InodeId, u64, i64, u32)>,
-    /// By the number of the block. Those that are missing are holes.
-    blocks: HashMap<u64, BlockDigest>,
-}
-
 /// The sending side of a copy. After a pass has failed, the copy has to begin again with another sender.
 #[derive(Debug, Default)]
 pub struct TreeSender {
-    files: HashMap<PathBuf, SentFile>,
+    sent: CopiedFiles,
+    omitted: Option<Arc<TreeManifest>>,
 }
 
 impl TreeSender {
+    /// Returns a sender that leaves out the content of the files that are still as in an earlier copy. The receiver gets
+    /// holes with their sizes and attributes.
+    pub fn omitting(earlier: Arc<TreeManifest>) -> Self {
+        Self { sent: CopiedFiles::default(), omitted: Some(earlier) }
+    }
+
+    /// Makes the next pass send all that was left out.
+    pub fn stop_omitting(&mut self) {
+        self.omitted = None;
+        for file in self.sent.files.values_mut().filter(|file| file.is_omitted()) {
+            file.unchanged_with = None;
+        }
+    }
+
+    /// Returns what the receiver has after the passes so far.
+    pub fn files(&self) -> &CopiedFiles {
+        &self.sent
+    }
+
+    pub fn into_files(self) -> CopiedFiles {
+        self.sent
+    }
+
     /// Sends what the receiver lacks. The copy is exact if nothing has written to the tree during this pass; only a pass
     /// with `is_last` fails for a file that vanishes.
     ///
@@ -68,14 +71,12 @@ impl TreeSender {
         progress: &CopyProgress,
     ) -> Result<(), CopyError> {
         let dir = node::open_root(root).map_err(failed("open", root))?;
-        let tracks_mmap =
-            rustix::fs::fstatfs(&dir).is_ok_and(|found| FILE_SYSTEMS_THAT_TRACK_MMAP.contains(&found.f_type));
-        let trusted_before = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(TIMESTAMP_MARGIN);
-        let is_clean = !is_last && tracks_mmap && rustix::fs::syncfs(&dir).is_ok();
         let mut pass = Pass {
-            before: std::mem::take(&mut self.files),
-            after: &mut self.files,
-            trusted_before: is_clean.then_some(trusted_before.as_secs() as i64),
+            before: std::mem::take(&mut self.sent).files,
+            after: &mut self.sent,
+            omitted: self.omitted.as_deref(),
+            synced: if is_last { None } else { SyncPoint::create(root) },
+            root,
             is_last,
             names: Vec::new(),
             links: HashMap::new(),
@@ -89,10 +90,11 @@ impl TreeSender {
 }
 
 struct Pass<'a> {
-    before: HashMap<PathBuf, SentFile>,
-    after: &'a mut HashMap<PathBuf, SentFile>,
-    /// In seconds since 1970.
-    trusted_before: Option<i64>,
+    before: HashMap<PathBuf, CopiedFile>,
+    after: &'a mut CopiedFiles,
+    omitted: Option<&'a TreeManifest>,
+    synced: Option<SyncPoint>,
+    root: &'a Path,
     is_last: bool,
     /// The path of the current directory below the root.
     names: Vec<CString>,
@@ -108,10 +110,6 @@ enum Entry {
     Opened(File, Statx),
     Unchanged(Statx),
     Described(Message, Statx),
-}
-
-fn signature(stat: &Statx) -> Option<(InodeId, u64, i64, u32)> {
-    Some((node::inode(stat), stat.stx_size, stat.stx_ctime.tv_sec, stat.stx_ctime.tv_nsec))
 }
 
 impl Pass<'_> {
@@ -137,8 +135,14 @@ impl Pass<'_> {
                     .or_insert_with(|| [&self.names[..], std::slice::from_ref(&name)].concat());
             }
             match entry {
-                Entry::Described(message, _) => message.write(self.stream)?,
-                Entry::Unchanged(_) => self.after.extend(self.before.remove_entry(&path)),
+                Entry::Described(message, _) => {
+                    if let Message::HardLink { first, .. } = &message {
+                        let first = first.iter().fold(self.root.to_owned(), |path, name| node::join(&path, name));
+                        self.after.links.push((path, first));
+                    }
+                    message.write(self.stream)?;
+                }
+                Entry::Unchanged(_) => self.after.files.extend(self.before.remove_entry(&path)),
                 Entry::Opened(inner, stat) if node::kind(&stat) == FileType::Directory => {
                     Message::Directory(name.clone()).write(self.stream)?;
                     self.names.push(name);
@@ -168,7 +172,7 @@ impl Pass<'_> {
         }
         match node::kind(&stat) {
             FileType::RegularFile
-                if self.before.get(path).is_some_and(|sent| sent.unchanged_with == signature(&stat)) =>
+                if self.before.get(path).is_some_and(|sent| sent.unchanged_with == Some(signature(&stat))) =>
             {
                 Ok(Entry::Unchanged(stat))
             }
@@ -187,56 +191,58 @@ impl Pass<'_> {
     }
 
     fn file(&mut self, file: &File, name: CString, stat: &Statx, path: PathBuf) -> Result<(), CopyError> {
-        let (size, before) = (stat.stx_size, self.before.remove(&path));
+        let size = stat.stx_size;
+        let before = self.before.remove(&path);
         Message::File { name, is_new: before.is_none(), size }.write(self.stream)?;
-        let (before, block_bytes) = (before.unwrap_or_default().blocks, BLOCK_BYTES as u64);
-        let ranges = node::data_ranges(file, size).map_err(failed("read", &path))?;
-        // A block that has become a hole has to be cleared.
-        let earlier = before.keys().copied().filter(|number| number * block_bytes < size);
-        let mut numbers: Vec<u64> = ranges
-            .iter()
-            .flat_map(|range| range.start / block_bytes..range.end.div_ceil(block_bytes))
-            .chain(earlier)
-            .collect();
-        numbers.sort_unstable();
-        numbers.dedup();
-        let mut blocks = HashMap::with_capacity(numbers.len());
-        for number in numbers.into_iter().filter(|number| number * block_bytes < size) {
-            self.progress.check()?;
-            let (offset, sent) = (number * block_bytes, before.get(&number).copied().flatten());
-            let block = &mut self.buffer[..(size - offset).min(block_bytes) as usize];
-            read_or_zeros(file, block, offset).map_err(failed("read", &path))?;
-            let digest =
-                if sent.is_none() && is_zero(block) { None } else { Sha256::digest(&*block).first_chunk().copied() };
-            if digest != sent {
-                send_block(self.stream, block, offset, sent.is_none())?;
+
+        let content = match before.map(|before| before.content) {
+            None if self.may_omit(&path, stat) => {
+                let bytes = stat.stx_blocks * 512;
+                self.progress.copied.fetch_add(bytes, Ordering::Relaxed);
+                CopiedContent::Omitted { bytes }
             }
-            self.progress.copied.fetch_add(block.len() as u64, Ordering::Relaxed);
-            blocks.insert(number, digest);
-        }
-        let is_trusted = self.trusted_before.is_some_and(|before| stat.stx_ctime.tv_sec < before);
-        Message::End(Node::Open(file.as_fd()).attributes(stat).map_err(failed("examine", &path))?)
-            .write(self.stream)?;
-        self.after.insert(path, SentFile { unchanged_with: signature(stat).filter(|_| is_trusted), blocks });
+            Some(CopiedContent::Blocks(sent)) => CopiedContent::Blocks(self.changed_blocks(file, size, &sent, &path)?),
+            _ => CopiedContent::Blocks(self.changed_blocks(file, size, &HashMap::new(), &path)?),
+        };
+
+        let attributes = Node::Open(file.as_fd()).attributes(stat).map_err(failed("examine", &path))?;
+        Message::End(attributes).write(self.stream)?;
+        self.after.files.insert(path, CopiedFile::new(stat, self.synced, content));
         Ok(())
     }
-}
 
-pub(super) fn is_zero(bytes: &[u8]) -> bool {
-    bytes.chunks(PAGE_BYTES).all(|page| page == &[0; PAGE_BYTES][..page.len()])
-}
-
-/// A file that is in use may have become shorter.
-fn read_or_zeros(file: &File, block: &mut [u8], offset: u64) -> io::Result<()> {
-    let mut filled = 0;
-    while filled < block.len() {
-        match file.read_at(&mut block[filled..], offset + filled as u64)? {
-            0 => break,
-            count => filled += count,
-        }
+    /// Another name of a file may be one that the earlier copy does not have.
+    fn may_omit(&self, path: &Path, stat: &Statx) -> bool {
+        !node::has_links(stat) && self.omitted.is_some_and(|earlier| earlier.has(path, stat))
     }
-    block[filled..].fill(0);
-    Ok(())
+
+    /// Sends the blocks that differ from those in `sent`, and returns the digests of all.
+    fn changed_blocks(
+        &mut self,
+        file: &File,
+        size: u64,
+        sent: &HashMap<u64, Digest>,
+        path: &Path,
+    ) -> Result<HashMap<u64, Digest>, CopyError> {
+        let mut numbers = blocks::with_data(file, size).map_err(failed("read", path))?;
+        // A block that has become a hole has to be cleared.
+        numbers.extend(sent.keys().filter(|number| blocks::offset(**number) < size));
+
+        let mut digests = HashMap::new();
+        for number in numbers {
+            self.progress.check()?;
+            let block = blocks::read(file, number, size, &mut self.buffer).map_err(failed("read", path))?;
+            let digest = blocks::digest(block);
+            let earlier = sent.get(&number).copied();
+
+            if digest != earlier {
+                send_block(self.stream, block, blocks::offset(number), earlier.is_none())?;
+            }
+            self.progress.copied.fetch_add(block.len() as u64, Ordering::Relaxed);
+            digests.extend(digest.map(|digest| (number, digest)));
+        }
+        Ok(digests)
+    }
 }
 
 /// Where the receiver has a hole, pages of zeros are left out, so that they stay holes.

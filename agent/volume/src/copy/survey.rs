@@ -17,9 +17,10 @@ use rustix::{
 };
 
 use super::{
-    CopyError, CopyProgress, failed,
+    CopyError, CopyProgress,
+    blocks::{PAGE_BYTES, is_zero},
+    failed,
     node::{self, Node},
-    send::{PAGE_BYTES, is_zero},
 };
 
 const READ_BYTES: usize = 1 << 20;

@@ -14,7 +14,10 @@ use std::{
 use rustix::fs::{Advice, AtFlags, FileType, Mode, OFlags, Statx};
 
 use super::{
-    CopyError, CopyProgress, failed,
+    CopyError, CopyProgress,
+    change_time::SyncPoint,
+    failed,
+    manifest::{CopiedContent, CopiedFile, CopiedFiles},
     node::{self, InodeId, Node},
     workers::{self, FilePair, SubmitFile},
 };
@@ -30,6 +33,33 @@ const EARLY_WRITEBACK_BYTES: u64 = 1 << 20;
 /// # Errors
 /// Fails at the first file that cannot be copied, and leaves `target` incomplete.
 pub fn copy_tree(source: &Path, target: &Path, progress: &CopyProgress) -> Result<(), CopyError> {
+    write_tree(source, target, &mut |_, _, _| {}, progress)
+}
+
+/// Like [`copy_tree`], and returns what the copy has. `synced` is of the source's file system.
+///
+/// # Errors
+/// The same errors as [`copy_tree`].
+pub fn clone_tree(
+    source: &Path,
+    target: &Path,
+    synced: Option<SyncPoint>,
+    progress: &CopyProgress,
+) -> Result<CopiedFiles, CopyError> {
+    let mut copied = CopiedFiles::default();
+    let mut note = |path: &Path, stat: &Statx, first: Option<&Path>| match first {
+        Some(first) => copied.links.push((path.to_owned(), source.join(first))),
+        None => drop(copied.files.insert(path.to_owned(), CopiedFile::new(stat, synced, CopiedContent::Unread))),
+    };
+
+    write_tree(source, target, &mut note, progress)?;
+    Ok(copied)
+}
+
+/// Gets the path of each regular file and hard link; for a link also the first name, relative to the root.
+type NoteFile<'a> = &'a mut dyn FnMut(&Path, &Statx, Option<&Path>);
+
+fn write_tree(source: &Path, target: &Path, note: NoteFile<'_>, progress: &CopyProgress) -> Result<(), CopyError> {
     let from = node::open_root(source).map_err(failed("open", source))?;
     let to = node::open_root(target).map_err(failed("open", target))?;
     // Otherwise all files would inherit the ACL of the target's parent. Usually there is none to remove.
@@ -39,7 +69,7 @@ pub fn copy_tree(source: &Path, target: &Path, progress: &CopyProgress) -> Resul
     workers::run(
         |pair| fill(pair, progress),
         |submit| {
-            let mut writer = TreeWriter { source, target: to.as_fd(), links: HashMap::new(), submit, progress };
+            let mut writer = TreeWriter { source, target: to.as_fd(), links: HashMap::new(), submit, note, progress };
             writer.directory(from.as_fd(), to.as_fd(), source, 0)
         },
     )
@@ -70,6 +100,7 @@ struct TreeWriter<'a> {
     /// The first name of each file that has several, relative to the root.
     links: HashMap<InodeId, PathBuf>,
     submit: SubmitFile<'a>,
+    note: NoteFile<'a>,
     progress: &'a CopyProgress,
 }
 
@@ -109,6 +140,7 @@ impl TreeWriter<'_> {
     ) -> Result<(), CopyError> {
         if node::has_links(stat) {
             if let Some(first) = self.links.get(&node::inode(stat)) {
+                (self.note)(&path, stat, Some(first));
                 let linked = rustix::fs::linkat(self.target, first, to, name, AtFlags::empty());
                 return linked.map_err(failed("copy the hard link", &path));
             }
@@ -120,6 +152,7 @@ impl TreeWriter<'_> {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
                 let target =
                     rustix::fs::openat(to, name, flags, Mode::RUSR | Mode::WUSR).map_err(failed("copy", &path))?;
+                (self.note)(&path, stat, None);
                 return (self.submit)(FilePair { source, target: File::from(target), stat: *stat, path });
             }
             FileType::Symlink => {

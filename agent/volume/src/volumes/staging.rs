@@ -5,6 +5,7 @@ use std::{
     io::{BufReader, BufWriter},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
+    time::{Duration, SystemTime},
 };
 
 use hoist_proto::{id::ContainerId, spec::VolumeSpec};
@@ -56,6 +57,17 @@ impl StagingDirectory {
             .and_then(|()| Ok(rustix::fs::ioctl_ficlone(File::create(&clone)?, File::open(&source)?)?));
         [source, clone].iter().for_each(|path| _ = std::fs::remove_file(path));
         cloned.is_ok()
+    }
+
+    /// Returns whether files here keep their modification times to the nanosecond.
+    pub fn keeps_exact_times(&self) -> bool {
+        let time = SystemTime::UNIX_EPOCH + Duration::new(1 << 30, 1);
+        let keeps = || {
+            let dir = File::open(&self.path)?;
+            dir.set_modified(time)?;
+            std::io::Result::Ok(dir.metadata()?.modified()? == time)
+        };
+        keeps().unwrap_or(false)
     }
 
     /// Brings the files here up to date with `source`, by one pass of `sender`.

@@ -84,11 +84,12 @@ impl BackupPlan {
         self.parts.iter().filter_map(|covered| covered.policy.stall_timeout).max().unwrap_or(default)
     }
 
-    fn preparations(&self) -> BTreeMap<NodeId, PrepareCopies> {
+    fn preparations(&self, target: &BackupTarget) -> BTreeMap<NodeId, PrepareCopies> {
         let mut calls = BTreeMap::new();
         for CoveredPart { part, node, policy, .. } in &self.parts {
             let source = CopySource { kind: part.kind, source: part.source.clone(), mode: policy.mode.clone() };
-            calls.entry(node.clone()).or_insert(PrepareCopies { sources: Vec::new() }).sources.push(source);
+            let empty = || PrepareCopies { sources: Vec::new(), target: Some(target.clone()) };
+            calls.entry(node.clone()).or_insert_with(empty).sources.push(source);
         }
         calls
     }
@@ -199,7 +200,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
         // This comes first, so that nothing pauses for a target that cannot be reached.
         let mut content = self.session.list(&target).await?;
-        let moment = self.copy(&plan).await?;
+        let moment = self.copy(&plan, &target).await?;
 
         let mut notes = self.describe_copies(&plan, moment).await?;
         let suspicion = suspicion(&self.catalog_of(&name, &content), &notes).filter(|_| !accepts_size);
@@ -245,10 +246,10 @@ impl<N: BackupNodes> JobRun<'_, N> {
     }
 
     /// Returns the moment that the copies show.
-    async fn copy(&self, plan: &BackupPlan) -> Result<Timestamp, JobError> {
+    async fn copy(&self, plan: &BackupPlan, target: &BackupTarget) -> Result<Timestamp, JobError> {
         let has_dump = plan.parts.iter().any(|covered| covered.policy.mode.is_dump());
         self.ask_all(
-            plan.preparations(),
+            plan.preparations(target),
             plan.stall_timeout(if has_dump { DUMP_STALL_TIMEOUT } else { STALL_TIMEOUT }),
         )
         .await?;
@@ -263,7 +264,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
             }
         }
 
-        let finishes = plan.preparations().into_keys().map(|node| (node, FinishCopies)).collect();
+        let finishes = plan.preparations(target).into_keys().map(|node| (node, FinishCopies)).collect();
         let thaws = plan.freezes().into_keys().map(|node| (node, ThawWriters)).collect();
         self.ask_all(plan.freezes(), FROZEN_STALL_TIMEOUT).await?;
         let moment = self.now();
