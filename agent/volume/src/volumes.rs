@@ -30,6 +30,7 @@ use crate::{Error, InitialVolumeCopy, local};
 
 pub use claims::{Absence, PendingClaim};
 pub use import::ReservedSpace;
+pub use moves::FetchProgress;
 pub use staging::StagingDirectory;
 
 const VOLUME_RECORD_FILE: &str = "volume.json";
