@@ -1,6 +1,10 @@
 //! Information about volumes.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use hoist_proto::{clock::Timestamp, spec::ClaimHolders};
 use serde::{Deserialize, Serialize};
@@ -28,9 +32,9 @@ pub struct Volume {
     /// The host directory that contains the volume's files.
     #[serde(skip)]
     pub mountpoint: PathBuf,
-    /// The containers that use the volume.
+    /// The containers that use the volume. Each start inspects its volumes, and finished jobs may be too many to copy.
     #[serde(skip)]
-    pub users: Vec<String>,
+    pub users: Arc<BTreeSet<String>>,
 }
 
 /// The contents of a volume's file on disk.

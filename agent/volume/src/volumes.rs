@@ -64,7 +64,7 @@ struct VolumeStoreInner {
 struct VolumeEntry {
     volume: Volume,
     /// Containers that use the volume, running or not.
-    users: BTreeSet<String>,
+    users: Arc<BTreeSet<String>>,
     /// The running containers among `users`.
     running: BTreeSet<String>,
     /// How often a container has mounted it since the daemon started.
@@ -245,14 +245,14 @@ impl VolumeStore {
     pub fn acquire(&self, name: &str, container: &str) -> Result<(), Error> {
         let mut entries = self.entries();
         let entry = entries.get_mut(name).ok_or_else(|| Error::NotFound(name.into()))?;
-        entry.users.insert(container.into());
+        Arc::make_mut(&mut entry.users).insert(container.into());
         Ok(())
     }
 
     /// Records that a container no longer uses the volume.
     pub fn release(&self, name: &str, container: &str) {
         if let Some(entry) = self.entries().get_mut(name) {
-            entry.users.remove(container);
+            Arc::make_mut(&mut entry.users).remove(container);
             entry.running.remove(container);
         }
     }
@@ -267,7 +267,7 @@ impl VolumeStore {
         self.check_not_sealed(name)?;
         local::mount(name, &entry.volume.options, &entry.volume.mountpoint)?;
         // The volume may have been away on another node since the container was created.
-        entry.users.insert(container.into());
+        Arc::make_mut(&mut entry.users).insert(container.into());
         if entry.running.is_empty() {
             entry.permissions_given.clear();
         }
@@ -354,7 +354,7 @@ impl VolumeStore {
 
 impl VolumeEntry {
     fn new(volume: Volume) -> Self {
-        Self { volume, users: BTreeSet::new(), running: BTreeSet::new(), mounts: 0, permissions_given: Vec::new() }
+        Self { volume, users: Arc::default(), running: BTreeSet::new(), mounts: 0, permissions_given: Vec::new() }
     }
 
     fn check_unmounted(&self) -> Result<(), Error> {
@@ -363,7 +363,7 @@ impl VolumeEntry {
     }
 
     fn seen(&self) -> Volume {
-        Volume { users: self.users.iter().cloned().collect(), ..self.volume.clone() }
+        Volume { users: self.users.clone(), ..self.volume.clone() }
     }
 }
 
@@ -432,7 +432,7 @@ fn new_volume(name: String, spec: VolumeSpec) -> Volume {
         identity: Some(hoist_toolbox::hex(&hoist_toolbox::random::<16>())),
         generation: 0,
         mountpoint: PathBuf::new(),
-        users: Vec::new(),
+        users: Arc::default(),
     }
 }
 
