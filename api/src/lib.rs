@@ -54,7 +54,6 @@ pub use hoist_backup::NodeBackups;
 pub use hoist_docker::dto;
 
 pub use docker::auth;
-pub use docker::images::users as used_by;
 pub use docker::services::list::status as service_status;
 pub use hoist::dashboard::DashboardControl;
 pub use hoist::data::{find_missing_data, measure_data};

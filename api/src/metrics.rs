@@ -14,7 +14,7 @@ use std::{
 };
 
 use axum::{extract::State as With, http::HeaderMap};
-use hoist_engine::{ContainerAction, ContainerListOptions, ContainerStatus, Histogram};
+use hoist_engine::{ContainerAction, Histogram};
 use tokio::sync::Semaphore;
 
 use super::{ApiState, error::ApiError, params::QueryParams, usage::disk_space};
@@ -59,9 +59,7 @@ async fn with_cluster(state: &ApiState, timeout: Duration) -> Result<String, Api
 }
 
 async fn of_node(state: &ApiState) -> Result<MetricsWriter, ApiError> {
-    let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
-    let statuses = state.engine.summaries(all, |container| container.state.status).await;
-    let count = |wanted: &[ContainerStatus]| statuses.iter().filter(|status| wanted.contains(status)).count();
+    let counts = state.engine.container_counts();
     let images = state.engine.images().list(&hoist_image::ImageListFilter::default()).await?;
     let networks = state.engine.networks().list().await.len();
     let cache = state.builds.door.cache().await?;
@@ -81,15 +79,8 @@ async fn of_node(state: &ApiState) -> Result<MetricsWriter, ApiError> {
         page.histogram("engine_daemon_container_actions_seconds", action.name(), metrics.action(action));
     }
     page.family("engine_daemon_container_states_containers", "gauge", "The count of containers in various states");
-    for (name, wanted) in [
-        ("paused", &[ContainerStatus::Paused][..]),
-        ("running", &[ContainerStatus::Running, ContainerStatus::Restarting]),
-        (
-            "stopped",
-            &[ContainerStatus::Created, ContainerStatus::Exited, ContainerStatus::Dead, ContainerStatus::Removing],
-        ),
-    ] {
-        page.labelled("engine_daemon_container_states_containers", &[("state", name)], count(wanted));
+    for (name, count) in [("paused", counts.paused), ("running", counts.running), ("stopped", counts.stopped)] {
+        page.labelled("engine_daemon_container_states_containers", &[("state", name)], count);
     }
     page.one(
         "engine_daemon_engine_cpus_cpus",

@@ -24,7 +24,7 @@ use hoist_toolbox::{blocking, chain};
 use hoist_volume::VolumeStore;
 use tokio::sync::mpsc::Sender;
 
-use hoist_api::{ApiState, auth, error::ApiError, stream::progress::ProgressQueue, used_by};
+use hoist_api::{ApiState, auth, error::ApiError, stream::progress::ProgressQueue};
 use hoist_cluster::Member;
 
 const STARTING: &str = "the leader is still starting";
@@ -416,9 +416,7 @@ impl ImageSource for LocalImages {
 
     fn remove<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Result<bool, String>> + Send + 'a>> {
         Box::pin(async move {
-            let containers =
-                self.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await;
-            let used_by = used_by(containers.map_err(|err| err.message())?);
+            let used_by = self.engine.images_in_use();
             let options = ImageRemoveOptions { used_by, ..ImageRemoveOptions::default() };
             match self.engine.images().remove(image, options).await {
                 Ok(removed) => Ok(!removed.is_empty()),

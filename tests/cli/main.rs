@@ -15,6 +15,7 @@ mod deletion;
 mod docker_habits;
 mod earlier_uses;
 mod examples;
+mod finished_jobs;
 mod ignored_settings;
 mod log_collectors;
 mod manifest;

@@ -1,16 +1,17 @@
 //! The containers that can write to a volume or a path.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::Instant};
 
-use hoist_engine::{Container, ContainerListOptions, Engine, FrozenContainers};
+use hoist_engine::{Container, ContainerListOptions, Engine, FinishedJobs, FrozenContainers};
 use hoist_proto::{clock::Timestamp, spec::Mount};
 use hoist_toolbox::blocking;
 
 use crate::BackupError;
 
 /// Returns the containers that mount a volume, or can write in or around a path; also those that do not run.
-async fn users_of(engine: &Engine, sources: &[String]) -> Result<Vec<Container>, BackupError> {
-    let mut containers = engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await?;
+async fn users_of(engine: &Engine, sources: &[String], jobs: FinishedJobs) -> Result<Vec<Container>, BackupError> {
+    let all = ContainerListOptions { all: true, labels: Vec::new() };
+    let mut containers = engine.summaries(all, jobs, |container| container).await;
     let volumes = engine.volumes().clone();
     let sources = sources.to_vec();
     // Looking at another container's path may hang, so that is only done where it matters.
@@ -40,12 +41,14 @@ fn is_running(container: &Container) -> bool {
 }
 
 pub(crate) async fn running_users(engine: &Engine, source: &str) -> Result<Vec<Container>, BackupError> {
-    Ok(users_of(engine, &[source.to_owned()]).await?.into_iter().filter(is_running).collect())
+    Ok(users_of(engine, &[source.to_owned()], FinishedJobs::Omit).await?.into_iter().filter(is_running).collect())
 }
 
 pub(crate) struct FrozenWriters {
     containers: FrozenContainers,
     sources: Vec<String>,
+    /// A job that finished before the freeze cannot have written since.
+    jobs: FinishedJobs,
     /// These two show whether a container was started since.
     starts: BTreeMap<String, Timestamp>,
     mount_count: u64,
@@ -62,20 +65,21 @@ fn mount_count(engine: &Engine, sources: &[String]) -> u64 {
 impl FrozenWriters {
     pub(crate) async fn freeze(engine: &Engine, sources: Vec<String>) -> Result<Self, BackupError> {
         let mount_count = mount_count(engine, &sources);
-        let users = users_of(engine, &sources).await?;
+        let jobs = FinishedJobs::ExitedSince(Instant::now());
+        let users = users_of(engine, &sources, jobs).await?;
         let starts = starts_of(&users);
 
         let engine = engine.clone();
         let running: Vec<String> = users.into_iter().filter(is_running).map(|user| user.id.to_string()).collect();
         let containers = blocking(move || engine.freeze(running)).await.map_err(BackupError::Freeze)?;
-        Ok(Self { containers, sources, starts, mount_count })
+        Ok(Self { containers, sources, jobs, starts, mount_count })
     }
 
     /// Fails if another container could write meanwhile.
     pub(crate) async fn thaw(self, engine: &Engine) -> Result<(), BackupError> {
         blocking(move || drop(self.containers)).await;
 
-        let starts = starts_of(&users_of(engine, &self.sources).await?);
+        let starts = starts_of(&users_of(engine, &self.sources, self.jobs).await?);
         let has_started = starts.iter().any(|(id, time)| self.starts.get(id) != Some(time));
         if has_started || mount_count(engine, &self.sources) != self.mount_count {
             return Err(BackupError::StartedMeanwhile);

@@ -1,6 +1,7 @@
 //! The engine's public API.
 
 mod build;
+pub(crate) mod census;
 mod changes;
 mod cluster;
 mod data;
@@ -28,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster_networks::ClusterNetworkProvider;
-use crate::container::{ContainerRegistry, ExecRegistry};
+use crate::container::{ContainerDirs, ContainerRegistry, ExecRegistry};
 use crate::events::EventBus;
 use crate::inner::{EngineInner, EngineOptions};
 use crate::io::SupervisorStarter;
@@ -61,7 +62,7 @@ impl Engine {
     pub async fn open(options: EngineOptions) -> Result<Self> {
         let inner = Arc::new(EngineInner {
             events: EventBus::new(options.clock.clone()),
-            registry: ContainerRegistry::default(),
+            registry: ContainerRegistry::new(ContainerDirs::new(&options.data_root, &options.run_root)),
             starter: SupervisorStarter::new(options.heir.clone())?,
             execs: ExecRegistry::default(),
             job_shares: Default::default(),
@@ -81,7 +82,7 @@ impl Engine {
         });
         crate::build::sweep(&inner);
         recover(&inner).await?;
-        inner.tasks.spawn(inner.clone().retry_state_writes());
+        inner.tasks.spawn(inner.clone().sweep_states());
         inner.tasks.spawn(inner.clone().sweep_log_history());
         let builder = crate::build::open(&inner).await?;
         Ok(Self { inner, builder })
@@ -103,7 +104,7 @@ impl Engine {
         self.inner.closing.cancel();
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
-        self.inner.registry.all().iter().for_each(|handle| handle.retry_state_write());
+        self.inner.registry.loaded().iter().for_each(|handle| handle.retry_state_write());
         self.inner.secrets.close();
         let parent = self.inner.options.cgroup_parent.clone();
         let removed = tokio::task::spawn_blocking(move || {
@@ -191,11 +192,12 @@ impl Engine {
         })
     }
 
-    /// Returns how much containers have used their devices so far, by id. A container is included until it is removed.
+    /// Returns how much containers have used their devices so far, by id. A container is included until it is removed, or
+    /// for five minutes after its job has finished.
     ///
     /// May block while the devices are measured.
     pub fn device_usage_by_container(&self) -> Vec<(String, DeviceUsageTotals)> {
-        self.devices().usage_by_holder(|holder| self.inner.registry.find(holder).is_ok())
+        self.devices().usage_by_holder(|holder| holder.parse().is_ok_and(|id| self.inner.registry.is_reported(&id)))
     }
 
     /// Connects to a port in a container. The port need not be published, and may be open on a loopback address only.
@@ -386,31 +388,12 @@ impl Engine {
         Ok(self.inner.inspect(&handle).await)
     }
 
-    /// Returns the details of several containers, newest first.
-    ///
-    /// # Errors
-    /// This function currently never fails.
-    #[hoist_toolbox::boxed]
-    pub async fn list(&self, options: ContainerListOptions) -> Result<Vec<Container>> {
-        Ok(self.inner.list(&options).await)
-    }
-
-    /// Maps each container through a function, newest first. Container details are large, so only one is in memory at a
-    /// time.
-    pub async fn summaries<T: Send>(
-        &self,
-        options: ContainerListOptions,
-        summary: impl Fn(Container) -> T + Send + Sync,
-    ) -> Vec<T> {
-        self.inner.summaries(&options, summary).await
-    }
-
     /// Returns the id of a container, by name, id or unambiguous prefix of an id.
     ///
     /// # Errors
     /// `NoSuchContainer`, `Ambiguous`.
     pub fn resolve(&self, name: &str) -> Result<ContainerId> {
-        Ok(self.inner.registry.find(name)?.id.clone())
+        self.inner.registry.resolve(name)
     }
 
     /// Returns all links of the default network.

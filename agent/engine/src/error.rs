@@ -48,6 +48,14 @@ pub enum EngineError {
         /// 127 when the command was not found, 126 when it cannot be executed, else 125.
         exit_code: i32,
     },
+    /// A file of a finished job's container is damaged or missing.
+    #[error("cannot read {}: {cause}; repair the file, or run \"hoist rm {container}\"", path.display())]
+    UnreadableRecord {
+        /// The container's short id.
+        container: String,
+        path: std::path::PathBuf,
+        cause: String,
+    },
     /// An error from the image store.
     #[error(transparent)]
     Image(#[from] hoist_image::Error),
@@ -180,7 +188,12 @@ impl EngineError {
                 _ => K::System,
             },
             Self::Checkpoint(hoist_runtime::checkpoint::CheckpointError::Unsupported(_)) => K::InvalidParameter,
-            Self::Start { .. } | Self::Checkpoint(_) | Self::Cgroup(_) | Self::Io(_) | Self::Internal(_) => K::System,
+            Self::Start { .. }
+            | Self::UnreadableRecord { .. }
+            | Self::Checkpoint(_)
+            | Self::Cgroup(_)
+            | Self::Io(_)
+            | Self::Internal(_) => K::System,
         }
     }
 

@@ -26,8 +26,8 @@ use crate::runtimes::OciRuntimes;
 use crate::secrets::SecretDirs;
 use crate::selinux::Selinux;
 
-/// How often to retry writing container states after the disk was full.
-const STATE_WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the containers of finished jobs are shelved, and states are written again after the disk was full.
+const STATE_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The settings of an engine.
 #[derive(Clone)]
@@ -125,16 +125,16 @@ pub(crate) struct UnlistedContainer {
 
 impl EngineInner {
     pub(crate) fn container_dir(&self, id: &ContainerId) -> PathBuf {
-        self.options.data_root.join("containers").join(id.as_str())
+        self.registry.dirs.container(id)
     }
 
     pub(crate) fn run_dir(&self, id: &ContainerId) -> PathBuf {
-        self.options.run_root.join("containers").join(id.as_str())
+        self.registry.dirs.run(id)
     }
 
     /// Returns where the containers' latest states are, which a reboot may lose.
     pub(crate) fn states_dir(&self) -> PathBuf {
-        self.options.run_root.join("states")
+        self.registry.dirs.states()
     }
 
     pub(crate) fn runtimes(&self) -> Arc<OciRuntimes> {
@@ -149,15 +149,20 @@ impl EngineInner {
         self.wide.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Retries writing the container states that failed on a full disk, until the engine closes.
-    pub(crate) async fn retry_state_writes(self: Arc<Self>) {
+    /// Retries writing the container states that failed on a full disk and shelves finished jobs, until the engine closes.
+    pub(crate) async fn sweep_states(self: Arc<Self>) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(STATE_WRITE_RETRY_INTERVAL) => {}
+                () = tokio::time::sleep(STATE_SWEEP_INTERVAL) => {}
                 () = self.closing.cancelled() => return,
             }
-            let handles = self.registry.all();
-            hoist_toolbox::blocking(move || handles.iter().for_each(|handle| handle.retry_state_write())).await;
+
+            let engine = self.clone();
+            let sweep = move || {
+                engine.registry.loaded().iter().for_each(|handle| handle.retry_state_write());
+                engine.registry.shelve_finished_jobs();
+            };
+            hoist_toolbox::blocking(sweep).await;
         }
     }
 

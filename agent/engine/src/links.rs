@@ -41,7 +41,7 @@ impl EngineInner {
     /// Returns all links between existing containers.
     pub(crate) fn links(&self) -> Vec<ContainerLink> {
         let mut found = Vec::new();
-        for holder in self.registry.all() {
+        for holder in self.registry.loaded() {
             let record = holder.record();
             for (alias, name) in links(&record.spec) {
                 let Ok(to) = self.registry.find(name) else { continue };

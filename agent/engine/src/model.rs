@@ -471,16 +471,3 @@ pub struct CheckpointOptions {
     /// Whether the container continues to run.
     pub leave_running: bool,
 }
-
-impl Container {
-    /// Returns the container as a user of its image and of those that it mounts, for the image store.
-    pub fn image_uses(&self) -> impl Iterator<Item = hoist_image::ContainerUse> {
-        let own = self.image_id.parse().ok().map(|image| (image, self.spec.image.clone()));
-        own.into_iter().chain(self.mounted_images.clone()).map(|(image, image_name)| hoist_image::ContainerUse {
-            image,
-            container: self.id.to_string(),
-            image_name,
-            running: self.state.status.is_up(),
-        })
-    }
-}

@@ -1,5 +1,7 @@
 //! Queries that change nothing: inspect, list, wait, stats, top.
 
+mod cursor;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -8,15 +10,15 @@ use hoist_proto::{id::ExecId, spec::NetworkMode};
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
 use hoist_toolbox::blocking;
 
-use crate::container::ContainerHandle;
+use crate::container::{ContainerCell, ContainerHandle};
 use crate::inner::EngineInner;
 use crate::lifecycle::mounts;
 use crate::model::{
-    Container, ContainerListOptions, ContainerRunState, ContainerStats, ContainerStatus, ProcessTable, WaitCondition,
-    WaitResult,
+    Container, ContainerRunState, ContainerStats, ContainerStatus, ProcessTable, WaitCondition, WaitResult,
 };
 use crate::record::ContainerRecord;
 use crate::{EngineError, Result, observe};
+pub use cursor::{ContainerCursor, FinishedJobs};
 
 /// A container's record and state at one moment.
 struct ContainerView {
@@ -26,15 +28,14 @@ struct ContainerView {
 }
 
 impl ContainerView {
-    fn of(handle: &ContainerHandle) -> Self {
-        let cell = handle.cell();
+    fn of(cell: &ContainerCell) -> Self {
         Self { record: cell.record.clone(), state: cell.state.clone(), execs: cell.execs.clone() }
     }
 }
 
 impl EngineInner {
     pub(crate) async fn inspect(&self, handle: &ContainerHandle) -> Container {
-        let seen = ContainerView::of(handle);
+        let seen = ContainerView::of(&handle.cell());
         let ids = if seen.state.status.is_up() { vec![handle.id.to_string()] } else { Vec::new() };
         let connections = self.connections(ids).await.remove(handle.id.as_str());
         self.describe(handle, seen, connections.unwrap_or_default())
@@ -59,11 +60,7 @@ impl EngineInner {
             created: record.created,
             spec: record.spec.clone(),
             image_id: record.image_id.clone(),
-            mounted_images: record
-                .mounts
-                .iter()
-                .filter_map(|planned| planned.image.clone().zip(planned.mount.source.clone()))
-                .collect(),
+            mounted_images: record.mounted_images().collect(),
             effective: record.effective.clone(),
             state,
             mounts: mounts::mount_points(self, &record),
@@ -75,33 +72,6 @@ impl EngineInner {
             platform: record.platform.clone(),
             selinux: self.selinux.displayed_labels(record.selinux.as_ref(), &record.spec.security.selinux),
         }
-    }
-
-    pub(crate) async fn list(&self, options: &ContainerListOptions) -> Vec<Container> {
-        self.summaries(options, |container| container).await
-    }
-
-    pub(crate) async fn summaries<T>(
-        &self,
-        options: &ContainerListOptions,
-        summary: impl Fn(Container) -> T,
-    ) -> Vec<T> {
-        let mut listed = Vec::new();
-        for handle in self.registry.all() {
-            let seen = ContainerView::of(&handle);
-            let shown = options.all || seen.state.status.is_up() || seen.state.status == ContainerStatus::Restarting;
-            if shown && options.labels.iter().all(|label| seen.record.effective.has_label(label)) {
-                listed.push((handle, seen));
-            }
-        }
-        listed.sort_by(|(a, one), (b, two)| two.record.created.cmp(&one.record.created).then_with(|| a.id.cmp(&b.id)));
-        let running = listed.iter().filter(|(_, seen)| seen.state.status.is_up());
-        let mut connections = self.connections(running.map(|(handle, _)| handle.id.to_string()).collect()).await;
-        let describe = |(handle, seen): (Arc<ContainerHandle>, ContainerView)| {
-            let connections = connections.remove(handle.id.as_str()).unwrap_or_default();
-            summary(self.describe(&handle, seen, connections))
-        };
-        listed.into_iter().map(describe).collect()
     }
 
     pub(crate) async fn wait(&self, name: &str, condition: WaitCondition) -> Result<WaitResult> {

@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use hoist_engine::{Container, ContainerListOptions, ServiceLog};
-use hoist_image::{ContainerUse, ImageListFilter, ImageRemoveOptions, ImageSummary, KeptAs, Reference};
+use hoist_engine::{ContainerListOptions, FinishedJobs, ServiceLog};
+use hoist_image::{ImageListFilter, ImageRemoveOptions, ImageSummary, KeptAs, Reference};
 use hoist_proto::{
     clock::Timestamp,
     id::ContainerId,
@@ -127,7 +127,7 @@ impl EngineMachine {
         for image in &in_use.images {
             needed.extend(images.get(image).await.ok().map(|image| image.id));
         }
-        let used_by = self.image_users().await?;
+        let used_by = self.inner.engine.images_in_use();
         for image in candidates.iter().filter(|image| !needed.contains(&image.id)) {
             let id = image.id.to_string();
             if self.owner(image, releases.get(&id)).await.is_some_and(|service| in_use.services.contains(&service)) {
@@ -172,7 +172,7 @@ impl EngineMachine {
             let is_nameless = image.is_ok_and(|image| image.repo_tags.is_empty() && image.repo_digests.is_empty());
             // A machine that has left its cluster may have the last copy, and may join again.
             if kind == KeptAs::Copy && is_nameless && self.inner.records.data_path().is_some() {
-                let options = ImageRemoveOptions { used_by: self.image_users().await?, ..Default::default() };
+                let options = ImageRemoveOptions { used_by: self.inner.engine.images_in_use(), ..Default::default() };
                 // This fails as long as a container uses it.
                 if images.remove(&id.to_string(), options).await.is_err() {
                     continue;
@@ -203,11 +203,14 @@ impl EngineMachine {
         if expired.is_empty() {
             return Ok(());
         }
-        let (in_use, used_by) = (self.ask_in_use().await?, self.image_users().await?);
-        let containers = self.containers().await?;
-        let mounts = containers.iter().flat_map(|container| &container.spec.mounts);
-        let needed: BTreeSet<&String> =
-            mounts.filter_map(|mount| mount.source.as_ref()).chain(&in_use.images).collect();
+        let in_use = self.ask_in_use().await?;
+        let used_by = self.inner.engine.images_in_use();
+        let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
+        let mounts = self.inner.engine.summaries(all, FinishedJobs::Omit, |container| container.spec.mounts).await;
+
+        let sources = mounts.iter().flatten().filter_map(|mount| mount.source.as_ref());
+        let names_in_use = used_by.iter().map(|user| &user.image_name);
+        let needed: BTreeSet<&String> = sources.chain(names_in_use).chain(&in_use.images).collect();
         for (name, _) in expired.iter().filter(|(name, id)| !needed.contains(id) && !needed.contains(name)) {
             // This fails as long as a finished job still has its container.
             let options = ImageRemoveOptions { used_by: used_by.clone(), ..ImageRemoveOptions::default() };
@@ -230,15 +233,6 @@ impl EngineMachine {
         }
         let labels = self.inner.engine.images().get(&image.id.to_string()).await.ok()?.config.config.labels;
         Some(format!("{}_{}", labels.get(label::PROJECT)?, labels.get(label::SERVICE)?))
-    }
-
-    async fn containers(&self) -> Result<Vec<Container>, String> {
-        let all = self.inner.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await;
-        all.map_err(|error| chain(&error))
-    }
-
-    async fn image_users(&self) -> Result<Vec<ContainerUse>, String> {
-        Ok(self.containers().await?.iter().flat_map(Container::image_uses).collect())
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use hoist_engine::{Container, ContainerListOptions, ContainerStatus, HealthStatus, address_for_proxy};
+use hoist_engine::{Container, ContainerListOptions, ContainerStatus, FinishedJobs, HealthStatus, address_for_proxy};
 use hoist_proto::{
     label,
     spec::{NetworkMode, Route, RouteBackend, RouteTable, RoutedService},
@@ -18,7 +18,7 @@ impl EngineMachine {
     /// their requests do not go to a shorter path.
     pub(super) async fn add_routed_containers(&self, table: &mut RouteTable) {
         let options = ContainerListOptions { all: true, labels: vec![Route::LABEL.to_owned()] };
-        let mut containers = self.inner.engine.list(options).await.unwrap_or_default();
+        let mut containers = self.inner.engine.summaries(options, FinishedJobs::Omit, |container| container).await;
         containers.retain(|container| container.state.status != ContainerStatus::Created && !is_of_service(container));
         let (stopped, running): (Vec<_>, Vec<_>) = containers.iter().partition(|container| {
             !container.state.status.is_up() && container.state.status != ContainerStatus::Restarting

@@ -1,6 +1,6 @@
 //! The containers of interactive sessions, which are kept even if the managers do not know them.
 
-use hoist_engine::{Container, ContainerListOptions};
+use hoist_engine::{Container, ContainerListOptions, FinishedJobs};
 use hoist_proto::{label, spec::FoundSessionFiles};
 
 use super::{EngineMachine, labels::SERVICE_NAME_LABEL};
@@ -8,7 +8,7 @@ use super::{EngineMachine, labels::SERVICE_NAME_LABEL};
 impl EngineMachine {
     pub(super) async fn find_session_files(&self) -> Vec<FoundSessionFiles> {
         let of_sessions = ContainerListOptions { all: true, labels: vec![label::SESSION.to_owned()] };
-        let containers = self.inner.engine.list(of_sessions).await.unwrap_or_default();
+        let containers = self.inner.engine.summaries(of_sessions, FinishedJobs::Omit, |container| container).await;
 
         containers.iter().filter(|container| container.state.started_at.is_some()).filter_map(describe).collect()
     }

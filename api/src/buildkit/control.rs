@@ -39,7 +39,6 @@ use super::{
 };
 use crate::{
     ApiState,
-    docker::images::used_by,
     dto::build::RequestedOutput,
     error::ApiError,
     stream::hijack::{HijackRequest, HijackedConnection},
@@ -120,7 +119,7 @@ impl ControlService {
         let Some(image) = image else { return };
         let images = self.state.engine.images();
         let unnamed = images.get(&image).await.is_ok_and(|found| found.repo_tags.is_empty());
-        let Ok(used_by) = used_by(&self.state).await else { return };
+        let used_by = self.state.engine.images_in_use();
         let options = ImageRemoveOptions { used_by, ..ImageRemoveOptions::default() };
         if unnamed && let Err(error) = images.remove(&image, options).await {
             tracing::debug!(%error, image, "cannot remove the temporary image of a build");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State as With};
-use hoist_engine::{Container, ContainerListOptions};
+use hoist_engine::{ContainerListOptions, FinishedJobs};
 use hoist_image::{ImageListFilter, ImageSummary};
 use hoist_proto::clock::Timestamp;
 use hoist_proto::spec::DeletionCause;
@@ -34,14 +34,13 @@ pub async fn usage(
         return Err(ApiError::bad_request(format!("unknown object type: {bad}")));
     }
     let wanted = |kind: &str| kinds.is_empty() || kinds.contains(kind);
-    let containers = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
     let mut answer = DiskUsage::default();
     // Docker has dropped the older form after 1.52, but libraries that negotiate the newest version still read it. Only
     // a request for the details of the newer form shows that the client knows it.
     let verbose = params.flag("verbose");
     let (old, new) = (version < ApiVersion(1, 52) || !verbose, version >= ApiVersion(1, 52));
     if wanted("image") {
-        let (lines, sum) = images(&state, &containers, version).await?;
+        let (lines, sum) = images(&state, version).await?;
         // Include the total size, which is cheap and which clients read in all API versions.
         answer.layers_size = (!verbose).then_some(sum.total_size);
         if old {
@@ -50,7 +49,7 @@ pub async fn usage(
         answer.image_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
     }
     if wanted("container") {
-        let (lines, sum) = containers_usage(&state, &containers, version).await?;
+        let (lines, sum) = containers_usage(&state, version).await?;
         if old {
             answer.containers = Some(lines.clone());
         }
@@ -89,13 +88,11 @@ fn signed(number: u64) -> i64 {
 
 async fn images(
     state: &ApiState,
-    containers: &[Container],
     version: ApiVersion,
 ) -> Result<(Vec<ImageLine>, ObjectDiskUsage<ImageLine>), ApiError> {
     let list = state.engine.images().list(&ImageListFilter::default()).await?;
-    let users = |image: &ImageSummary| {
-        signed(containers.iter().filter(|one| one.image_id == image.id.to_string()).count() as u64)
-    };
+    let counts = state.engine.containers_by_image();
+    let users = |image: &ImageSummary| signed(counts.get(&image.id).copied().unwrap_or(0) as u64);
     let mut sum = ObjectDiskUsage { total_count: signed(list.len() as u64), ..ObjectDiskUsage::default() };
     let mut lines = Vec::new();
     let mut shared = 0;
@@ -120,13 +117,15 @@ async fn images(
 
 async fn containers_usage(
     state: &ApiState,
-    containers: &[Container],
     version: ApiVersion,
 ) -> Result<(Vec<ContainerSummary>, ObjectDiskUsage<ContainerSummary>), ApiError> {
-    let mut sum = ObjectDiskUsage { total_count: signed(containers.len() as u64), ..ObjectDiskUsage::default() };
+    let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
+    let mut containers = state.engine.containers(all, FinishedJobs::Include).await;
+    let mut sum = ObjectDiskUsage::default();
     let mut lines = Vec::new();
-    for container in containers {
-        let line = sized_summary(state, container, version).await;
+    while let Some(container) = containers.next().await {
+        let line = sized_summary(state, &container, version).await;
+        sum.total_count += 1;
         let size = line.size_rw.unwrap_or(0);
         sum.total_size += size;
         if container.state.status.is_up() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{Json, extract::State as With};
-use hoist_engine::{ContainerListOptions, ContainerStatus, OciRuntime};
+use hoist_engine::{ContainerListOptions, OciRuntime};
 use hoist_toolbox::blocking;
 
 use super::ping;
@@ -26,8 +26,8 @@ pub async fn info(
     version: ApiVersion,
     versioned: IsVersioned,
 ) -> Result<Json<SystemInfoResponse>, ApiError> {
-    let containers = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
-    let count = |wanted: &[ContainerStatus]| containers.iter().filter(|one| wanted.contains(&one.state.status)).count();
+    let counts = state.engine.container_counts();
+    let running = state.engine.list(ContainerListOptions::default()).await?;
     let images = state.engine.images().list(&hoist_image::ImageListFilter::default()).await?;
     let facts = state.facts();
     let runtimes = state.engine.runtimes();
@@ -47,15 +47,10 @@ pub async fn info(
     let devices = devices(&state).await?;
     Ok(Json(SystemInfoResponse {
         id: facts.id.clone(),
-        containers: containers.len(),
-        containers_running: count(&[ContainerStatus::Running, ContainerStatus::Restarting]),
-        containers_paused: count(&[ContainerStatus::Paused]),
-        containers_stopped: count(&[
-            ContainerStatus::Created,
-            ContainerStatus::Exited,
-            ContainerStatus::Dead,
-            ContainerStatus::Removing,
-        ]),
+        containers: counts.running + counts.paused + counts.stopped,
+        containers_running: counts.running,
+        containers_paused: counts.paused,
+        containers_stopped: counts.stopped,
         images: images.len(),
         driver: "overlay2".to_owned(),
         driver_status: std::iter::once(("Supports d_type".to_owned(), "true".to_owned()))
@@ -135,7 +130,7 @@ pub async fn info(
             .chain(devices.warnings)
             .chain(loop_warnings())
             .chain(hoist_toolbox::damage::reports())
-            .chain(state.engine.lost_socket_warning(&containers))
+            .chain(state.engine.lost_socket_warning(&running))
             .chain(state.engine.selinux_warning().map(str::to_owned))
             .collect(),
     }))

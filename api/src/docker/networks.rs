@@ -338,6 +338,6 @@ pub async fn prune(
 /// Returns the networks, by name or id, that containers will use when they start.
 async fn attached(state: &ApiState) -> Result<BTreeSet<String>, ApiError> {
     let options = hoist_engine::ContainerListOptions { all: true, ..hoist_engine::ContainerListOptions::default() };
-    let containers = state.engine.list(options).await?;
-    Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).collect())
+    let networks = state.engine.summaries(options, hoist_engine::FinishedJobs::Include, |one| one.spec.networks).await;
+    Ok(networks.into_iter().flatten().map(|network| network.network).collect())
 }

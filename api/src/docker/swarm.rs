@@ -170,7 +170,8 @@ pub async fn join(
 /// `POST /swarm/leave`
 pub async fn leave(With(state): With<ApiState>, params: QueryParams) -> Result<StatusCode, ApiError> {
     let is_forced = params.flag("force");
-    let mut sessions = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
+    let of_sessions = ContainerListOptions { all: true, labels: vec![label::SESSION.to_owned()] };
+    let mut sessions = state.engine.list(of_sessions).await?;
     sessions.retain(|container| state.member.is_active() && container.spec.labels.contains_key(label::SESSION));
     if !sessions.is_empty() && !is_forced {
         let names: Vec<&str> =

@@ -12,7 +12,9 @@ use std::{
 
 use axum::{Json, extract::State as With, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
-use hoist_engine::{Container, ContainerListOptions, ErrorKind, LogEntry, LogSearch, LogSelection, StreamKind};
+use hoist_engine::{
+    Container, ContainerListOptions, ErrorKind, FinishedJobs, LogEntry, LogSearch, LogSelection, StreamKind,
+};
 use hoist_proto::{id::ContainerId, label, spec::Node};
 
 use crate::{
@@ -81,7 +83,7 @@ async fn select(state: &ApiState, params: &QueryParams, search: &LogSearch) -> R
         name: container.name,
         is_removed: false,
     };
-    let mut containers = state.engine.summaries(options, log).await;
+    let mut containers = state.engine.summaries(options, FinishedJobs::Include, log).await;
     if let Some(name) = params.text("container") {
         // A container of another node is not an error here.
         let id = state.engine.resolve(name).ok();

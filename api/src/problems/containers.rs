@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use hoist_engine::{Container, ContainerListOptions, ContainerRunState, ContainerStatus, HealthStatus};
+use hoist_engine::{Container, ContainerListOptions, ContainerRunState, ContainerStatus, FinishedJobs, HealthStatus};
 use hoist_proto::{clock::Timestamp, label, spec::Topic};
 use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,8 @@ pub(super) async fn failed(state: &ApiState) -> Vec<FailedContainer> {
     };
 
     let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
-    let mut failed: Vec<_> = state.engine.summaries(all, describe).await.into_iter().flatten().collect();
+    let mut failed: Vec<_> =
+        state.engine.summaries(all, FinishedJobs::Omit, describe).await.into_iter().flatten().collect();
     failed.sort_by_key(|(started, container)| (container.is_task, Reverse(*started)));
     failed.into_iter().take(MAX_CONTAINERS).map(|(_, container)| container).collect()
 }

@@ -8,7 +8,7 @@ use std::{
 use hoist_api::access::project_of_container;
 use hoist_api::dto::container::ContainerListEntry;
 use hoist_api::translate::inspect;
-use hoist_engine::{Container, ContainerRunState, ContainerStatus, HealthStatus};
+use hoist_engine::{Container, ContainerRunState, ContainerStatus, FinishedJobs, HealthStatus};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
@@ -84,6 +84,9 @@ const RECENT_EXIT_WINDOW: jiff::SignedDuration = jiff::SignedDuration::from_hour
 /// Names of images up to this length are shown in one line.
 const MAX_INLINE_IMAGE_NAME: usize = 28;
 
+/// Lists the containers with the filter `{"is-task":["false"]}`, so that a node does not read those of finished jobs.
+const PLAIN_CONTAINERS_PATH: &str = "/containers/json?all=1&filters=%7B%22is-task%22%3A%5B%22false%22%5D%7D";
+
 /// The index of the project column in [`CONTAINER_COLUMNS`].
 pub const PROJECT_COLUMN: usize = 2;
 
@@ -146,13 +149,18 @@ pub fn image(name: &str) -> TableCell {
 }
 
 /// Returns all containers that the user may view, by name.
-pub async fn all(app: &DashboardApp) -> Vec<ContainerRow> {
-    let containers = app.containers().await;
+pub async fn all(app: &DashboardApp, jobs: FinishedJobs) -> Vec<ContainerRow> {
+    let containers = app.containers(jobs).await;
     let now = app.state.now();
     let used = app.samples.containers();
     let own = own_node(app);
     let control = app.state.member.control();
-    let tasks = control.map(|control| control.tasks()).unwrap_or_default();
+    let mut tasks = control.as_ref().map(|control| control.tasks()).unwrap_or_default();
+    if let Some(control) = control.filter(|_| jobs == FinishedJobs::Include) {
+        let own = own.as_ref().map(|(id, _)| id.clone());
+        let elsewhere = hoist_toolbox::blocking(move || control.archived_tasks(|task| task.node != own));
+        tasks.extend(elsewhere.await.into_iter().flatten());
+    }
     let replaced = replaced(&tasks);
     let mut all: Vec<ContainerRow> = containers
         .iter()
@@ -205,9 +213,9 @@ async fn of_member(app: &DashboardApp, all: Vec<ContainerRow>) -> Vec<ContainerR
 }
 
 /// Like [`all`], with the containers on other nodes that belong to no service. These have no page here.
-pub async fn with_plain_ones_elsewhere(app: &DashboardApp) -> (Vec<ContainerRow>, String) {
+pub async fn with_plain_ones_elsewhere(app: &DashboardApp, jobs: FinishedJobs) -> (Vec<ContainerRow>, String) {
     let (mut all, others) =
-        tokio::join!(all(app), app.ask_other_nodes::<Vec<ContainerListEntry>>("/containers/json?all=1"));
+        tokio::join!(all(app, jobs), app.ask_other_nodes::<Vec<ContainerListEntry>>(PLAIN_CONTAINERS_PATH));
     let used = app.samples.containers();
     for (node, listed) in others.answers {
         all.extend(listed.into_iter().filter(|one| !one.labels.contains_key(label::TASK)).map(|one| ContainerRow {

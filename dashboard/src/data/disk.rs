@@ -8,7 +8,7 @@ use std::{
 };
 
 use hoist_api::{client_identity::ClientIdentity, dto::system::DiskUsage, error::ApiError};
-use hoist_engine::ContainerListOptions;
+use hoist_engine::{ContainerListOptions, FinishedJobs};
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
 use tokio::time::Instant;
@@ -186,7 +186,7 @@ async fn logs(app: &DashboardApp) -> Vec<DiskUsageItem> {
         };
         (container.paths.log, item)
     };
-    let logs: Vec<(PathBuf, DiskUsageItem)> = app.state.engine.summaries(all, log).await;
+    let logs: Vec<(PathBuf, DiskUsageItem)> = app.state.engine.summaries(all, FinishedJobs::Include, log).await;
     let measured =
         move || logs.into_iter().map(|(path, item)| DiskUsageItem { size: with_rotated(&path), ..item }).collect();
     blocking(measured).await

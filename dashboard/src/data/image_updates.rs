@@ -9,6 +9,7 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use hoist_api::error::ApiError;
+use hoist_engine::FinishedJobs;
 use hoist_image::{ImageListFilter, Reference};
 use tokio::time::Instant;
 
@@ -92,7 +93,7 @@ impl DashboardApp {
 /// Returns the engine's errors.
 pub async fn check_registries(app: &DashboardApp) -> Result<usize, ApiError> {
     app.newer.known().asked = Some(Instant::now());
-    let containers = app.containers().await;
+    let containers = app.containers(FinishedJobs::Omit).await;
     let mut used: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for container in containers.iter() {
         used.entry(container.image.clone()).or_default().insert(container.image_id.clone());

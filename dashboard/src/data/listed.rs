@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hoist_engine::ContainerListOptions;
+use hoist_engine::{ContainerListOptions, FinishedJobs};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::containers::{ContainerRow, local_row};
@@ -25,7 +25,12 @@ struct CachedContainerList {
 
 impl DashboardApp {
     /// Returns all containers on this machine, including stopped ones, with their state from the engine.
-    pub async fn containers(&self) -> Arc<Vec<ContainerRow>> {
+    pub async fn containers(&self, jobs: FinishedJobs) -> Arc<Vec<ContainerRow>> {
+        // A list with many finished jobs must neither stay in memory nor hold up other pages.
+        if jobs != FinishedJobs::Omit && self.state.engine.container_counts().finished_jobs > 0 {
+            return self.list_containers(jobs).await;
+        }
+
         let mut last = self.listed.0.lock().await;
         let changes = self.changes.count();
         if let Some(known) = &*last
@@ -34,11 +39,16 @@ impl DashboardApp {
         {
             return known.list.clone();
         }
+
+        let list = self.list_containers(FinishedJobs::Omit).await;
+        *last = Some(CachedContainerList { at: Instant::now(), changes, list: list.clone() });
+        list
+    }
+
+    async fn list_containers(&self, jobs: FinishedJobs) -> Arc<Vec<ContainerRow>> {
         let now = self.state.now();
         let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
         // Store compact rows, because the engine's container summaries are ten times larger.
-        let list = Arc::new(self.state.engine.summaries(all, |container| local_row(&container, now)).await);
-        *last = Some(CachedContainerList { at: Instant::now(), changes, list: list.clone() });
-        list
+        Arc::new(self.state.engine.summaries(all, jobs, |container| local_row(&container, now)).await)
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
+use hoist_engine::FinishedJobs;
 
 use crate::{
     app::DashboardApp,
@@ -34,25 +35,39 @@ pub struct FilteredListPage<'a> {
 
 type ContainerPredicate = fn(&ContainerRow) -> bool;
 
+const FINISHED_JOBS_KEY: &str = "jobs";
+
 const CONTAINER_FILTERS: [(&str, &str, ContainerPredicate); 6] = [
     ("All", "", ContainerRow::is_current),
     ("Running", "running", |one| one.is_up),
     ("Stopped", "stopped", |one| !one.is_up && one.is_current()),
     ("In trouble", "trouble", |one| one.is_current() && matches!(one.tone, StatusTone::Bad | StatusTone::Warn)),
     ("Replaced", "replaced", |one| one.is_past),
-    ("Finished jobs", "jobs", ContainerRow::is_finished_job),
+    ("Finished jobs", FINISHED_JOBS_KEY, ContainerRow::is_finished_job),
 ];
+
+/// Counts the containers that [`FinishedJobs::Omit`] leaves out.
+fn count_finished_jobs(app: &DashboardApp) -> usize {
+    let elsewhere = app.state.member.control().map_or(0, |control| control.archived_containers_elsewhere());
+    app.state.engine.container_counts().finished_jobs + elsewhere
+}
 
 pub async fn show(
     With(app): With<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
-    let (mut all, note) = containers::with_plain_ones_elsewhere(&app).await;
     let chosen = wish.text("show");
+    let is_known_filter = CONTAINER_FILTERS.iter().any(|(_, key, _)| *key == chosen);
+    let jobs = if chosen == FINISHED_JOBS_KEY || !is_known_filter { FinishedJobs::Include } else { FinishedJobs::Omit };
+    let (mut all, note) = containers::with_plain_ones_elsewhere(&app, jobs).await;
+
+    // Members see no jobs.
+    let counts_jobs = jobs == FinishedJobs::Omit && !crate::access::is_member();
+    let omitted_jobs = if counts_jobs { count_finished_jobs(&app) } else { 0 };
     let choice = |&(name, key, fits): &(&'static str, &str, ContainerPredicate)| FilterLink {
         name,
-        count: all.iter().filter(|one| fits(one)).count(),
+        count: all.iter().filter(|one| fits(one)).count() + if key == FINISHED_JOBS_KEY { omitted_jobs } else { 0 },
         link: wish.with("show", key),
         is_chosen: key == chosen,
     };

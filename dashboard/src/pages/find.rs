@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::{Extension, extract::State as With};
+use hoist_engine::FinishedJobs;
 use hoist_proto::spec::QueueCaller;
 
 use super::containers::FilteredListPage;
@@ -31,7 +32,7 @@ pub async fn find(
     }
     // Each entry has the object's kind, name, page, details and additional search terms.
     let mut all: Vec<(&str, String, String, String, String)> = Vec::new();
-    for one in containers::all(&app).await {
+    for one in containers::all(&app, FinishedJobs::Include).await {
         if one.is_past && !(words.len() >= MIN_ID_PREFIX_LENGTH && one.id.starts_with(&words)) {
             continue;
         }

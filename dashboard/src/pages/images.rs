@@ -8,6 +8,7 @@ use std::{
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::image::ImageListEntry;
+use hoist_engine::FinishedJobs;
 use hoist_image::{ImageListFilter, Reference};
 use hoist_proto::clock::Timestamp;
 
@@ -87,7 +88,7 @@ pub async fn show(
 ) -> PageResult {
     app.refresh_image_updates();
     let images = app.state.engine.images().list(&ImageListFilter::default()).await?;
-    let containers = app.containers().await;
+    let containers = app.containers(FinishedJobs::Include).await;
     // Count users both by ID and by name, because several names may refer to one ID.
     let mut users = HashMap::<String, usize>::new();
     for container in containers.iter() {

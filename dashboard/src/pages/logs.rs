@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::log::{LogSearchMatch, LogSearchResponse};
+use hoist_engine::FinishedJobs;
 use hoist_proto::{clock::Timestamp, id::ContainerId};
 use regex::Regex;
 
@@ -259,7 +260,7 @@ pub async fn show(
     let problem = answer.as_ref().err().map(|error| error.message.clone()).unwrap_or_default();
     let found = answer.unwrap_or_default();
 
-    let all = containers::all(&app).await;
+    let all = containers::all(&app, FinishedJobs::Include).await;
     let projects: BTreeSet<&str> = all.iter().map(|one| one.project.as_str()).filter(|name| !name.is_empty()).collect();
     let projects = [("", "all projects")].into_iter().chain(projects.iter().copied().zip(projects.iter().copied()));
 

@@ -5,6 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use axum::{Extension, extract::State as With};
 use hoist_api::dto::network::Network;
 use hoist_api::dto::volume::VolumeList;
+use hoist_engine::FinishedJobs;
 use hoist_proto::spec::TaskState;
 use hoist_toolbox::blocking;
 
@@ -66,7 +67,7 @@ pub async fn volumes(
 ) -> PageResult {
     let store = app.state.engine.volumes().clone();
     let volumes = blocking(move || store.list()).await;
-    let containers = app.containers().await;
+    let containers = app.containers(FinishedJobs::Include).await;
     let names: HashMap<&str, &str> = containers.iter().map(|one| (one.id.as_str(), one.name.as_str())).collect();
     let now = app.state.now();
     let own = app.own_name_in_cluster();
@@ -122,7 +123,7 @@ pub async fn networks(
 ) -> PageResult {
     let mut networks: Vec<Network> = app.api.get(session.peer.clone(), "/networks").await?;
     networks.sort_by(|a, b| a.name.cmp(&b.name));
-    let containers = app.containers().await;
+    let containers = app.containers(FinishedJobs::Omit).await;
     let mut users = HashMap::<&str, Vec<&str>>::new();
     for one in containers.iter() {
         one.networks.iter().for_each(|network| users.entry(network).or_default().push(&one.name));

@@ -9,6 +9,7 @@ use axum::{
     http::Method,
 };
 use hoist_api::{dto, error::ApiError};
+use hoist_engine::FinishedJobs;
 use hoist_proto::spec::{Availability, Node, NodeState};
 
 use super::gpus;
@@ -84,7 +85,7 @@ pub async fn show(
     let (node, is_in_cluster) = (control.node(&id)?, app.state.member.is_active());
     let (name, machine) = (node.display_name(), &node.description);
     let ((mut all, _), devices) =
-        tokio::join!(containers::with_plain_ones_elsewhere(&app), gpus::devices(&app, &session));
+        tokio::join!(containers::with_plain_ones_elsewhere(&app, FinishedJobs::Omit), gpus::devices(&app, &session));
     all.retain(|one| one.is_current() && (one.node == name || !is_in_cluster));
     let mut devices = devices.map(|listed| listed.devices).unwrap_or_default();
     devices.retain(|device| device.is_gpu() && (device.node == name || !is_in_cluster));

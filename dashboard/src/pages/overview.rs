@@ -5,6 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{Extension, extract::State as With};
 use hoist_api::{dto::problem::ProblemReport, problems};
+use hoist_engine::FinishedJobs;
 use hoist_proto::spec::{JobState, NodeState};
 
 use crate::{
@@ -86,7 +87,7 @@ pub async fn show(
 
     app.refresh_image_updates();
     let report = problems::report(&app.state).await;
-    let containers = containers::all(&app).await;
+    let containers = containers::all(&app, FinishedJobs::Omit).await;
 
     let urgent = report.problems.len();
     let shown = &report.problems[..urgent.min(MAX_SHOWN_PROBLEMS)];

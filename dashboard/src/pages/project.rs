@@ -10,6 +10,7 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_api::error::ApiError;
+use hoist_engine::FinishedJobs;
 use hoist_proto::spec::{ProjectEvent, RevisionOutcome, RevisionSummary, RollbackOptions, Service, Task, UpRequest};
 use hoist_toolbox::json;
 
@@ -91,7 +92,7 @@ pub async fn show(
     if services.is_empty() && work.is_none() {
         return Err(ApiError::not_found(format!("no such project: {name}")).into());
     }
-    let mut all = containers::all(&app).await;
+    let mut all = containers::all(&app, FinishedJobs::Omit).await;
     all.retain(|one| one.project == name && !one.is_past);
     let name_prefix = format!("{name}_");
     app.refresh_image_updates();

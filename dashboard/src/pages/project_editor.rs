@@ -15,6 +15,7 @@ use axum::{
 };
 use hoist_api::{access::record_refusal, error::ApiError};
 use hoist_compose::{DiskFiles, FileAccess};
+use hoist_engine::FinishedJobs;
 use hoist_proto::spec::{ProjectFiles, ProjectRole, SecretText};
 use hoist_toolbox::{blocking, hex};
 use sha2::{Digest, Sha256};
@@ -299,7 +300,9 @@ pub async fn create(
     } else if let Some(rights) = rights.filter(|rights| !rights.may(ProjectRole::Deploy, name)) {
         page.problem = rights.refusal(ProjectRole::Deploy, name);
         record_refusal(&app.state, &session.peer, &Method::POST, "/new-project", &page.problem);
-    } else if !app.services_of(name).is_empty() || app.containers().await.iter().any(|one| one.project == name) {
+    } else if !app.services_of(name).is_empty()
+        || app.containers(FinishedJobs::Omit).await.iter().any(|one| one.project == name)
+    {
         page.problem = format!("project {name} exists already: choose another name, or edit that project's files");
     } else if form.text("text0").is_empty() {
         page.problem = "compose.yaml is empty: enter the project's services".to_owned();

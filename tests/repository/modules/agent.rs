@@ -124,6 +124,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
     table: &[
         ("apparmor", &[]),
         ("node_health", &[]),
+        ("interned", &[]),
         ("log_store", &[]),
         ("error", &[]),
         ("events", &[]),
@@ -137,11 +138,11 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
         ("run_dir", &[]),
         ("runtimes", &["error"]),
         ("secrets", &[]),
-        ("selinux", &["error", "model"]),
+        ("selinux", &["error", "interned", "model"]),
         ("spec", &["apparmor", "error", "model", "record", "rootfs"]),
         ("defaults", &["error", "logging", "spec"]),
         ("io", &["error", "spec"]),
-        ("container", &["error", "events", "io", "logging", "model", "record"]),
+        ("container", &["error", "events", "interned", "io", "logging", "model", "record"]),
         ("streams", &[]),
         ("cluster_networks", &[]),
         ("cluster", &[]),
@@ -225,7 +226,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
         ("job_files", &["engine", "error", "files", "lifecycle", "spec"]),
         ("job_signals", &["engine", "error", "exec", "model", "record"]),
         ("logs", &["container", "engine", "error", "inner", "io", "log_store", "model", "streams"]),
-        ("query", &["container", "error", "inner", "lifecycle", "model", "observe", "record"]),
+        ("query", &["container", "engine", "error", "inner", "lifecycle", "model", "observe", "record"]),
     ],
 };
 

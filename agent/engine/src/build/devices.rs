@@ -63,8 +63,12 @@ pub(super) async fn take(
         let others = turns.holders.load(Ordering::SeqCst) > 0;
         let (devices, id, request, env) =
             (engine.options.devices.clone(), id.to_string(), request.clone(), env.to_vec());
-        let names: Vec<(String, String)> =
-            engine.registry.all().iter().map(|handle| (handle.id.to_string(), handle.record().name.clone())).collect();
+        let names: Vec<(String, String)> = engine
+            .registry
+            .loaded()
+            .iter()
+            .map(|handle| (handle.id.to_string(), handle.record().name.clone()))
+            .collect();
         let claim = move || {
             let name = |holder: &str| {
                 let known = names.iter().find(|(id, _)| id == holder);

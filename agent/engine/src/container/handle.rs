@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_runtime::launch::TerminalSize;
@@ -16,8 +17,12 @@ use super::persist::{sync_written_file, write_json};
 use super::state_file::{StateFile, lasting_part};
 use crate::events::EventActor;
 use crate::model::{ContainerPaths, ContainerRunState, ContainerStatus};
-use crate::record::ContainerRecord;
+use crate::record::{ContainerRecord, links};
 use crate::{EngineError, Result};
+
+pub(super) const RECORD_FILE: &str = "container.json";
+/// How long a finished job's out-of-memory kills and use of devices are still reported.
+const REPORTED_AFTER_EXIT: Duration = Duration::from_secs(300);
 
 /// A container. Operations that change it lock `op` first, so that they run one after the other. They change `cell`,
 /// whose lock is never held across an await.
@@ -44,6 +49,8 @@ pub(crate) struct ContainerCell {
     pub state: ContainerRunState,
     /// The number of times that the container has exited.
     pub exits: u64,
+    /// When this daemon last saw the container exit.
+    pub exited: Option<Instant>,
     /// The out-of-memory kills in all runs that this daemon has seen.
     pub oom_events: u64,
     /// Whether the container's removal has begun.
@@ -71,6 +78,30 @@ pub(crate) struct ContainerCell {
     pub connected: Vec<EventActor>,
 }
 
+pub(super) fn is_recent_exit(exited: Option<Instant>) -> bool {
+    exited.is_some_and(|exited| exited.elapsed() < REPORTED_AFTER_EXIT)
+}
+
+impl ContainerCell {
+    /// Returns whether this is the exited container of a job that is not a session.
+    pub(crate) fn is_finished_job(&self) -> bool {
+        self.state.status == ContainerStatus::Exited && self.record.is_batch_job()
+    }
+
+    /// Returns whether metrics and reports include the container.
+    pub(crate) fn is_reported(&self) -> bool {
+        !self.is_finished_job() || is_recent_exit(self.exited)
+    }
+
+    /// Returns whether the engine needs nothing of the container until a call names it.
+    fn is_dormant(&self) -> bool {
+        let has_oom_to_report = self.oom_events > 0 && self.is_reported();
+        let has_links = links(&self.record.spec).next().is_some();
+        let is_removed = self.removed || self.record.spec.auto_remove;
+        self.is_finished_job() && self.attached.is_empty() && !has_oom_to_report && !has_links && !is_removed
+    }
+}
+
 impl ContainerHandle {
     /// Creates a handle with the state from the disk, or with a newer one from the run root.
     pub(crate) fn new(
@@ -91,6 +122,7 @@ impl ContainerHandle {
                 record: Arc::new(record),
                 state: later,
                 exits: 0,
+                exited: None,
                 oom_events: 0,
                 removed: false,
                 gone: false,
@@ -174,6 +206,24 @@ impl ContainerHandle {
         self.state_file.sync();
     }
 
+    /// Writes what a finished job's container has only in memory and in the run root, so that it can be shelved. Blocks.
+    pub(crate) fn flush_if_dormant(&self) {
+        let _no_change = self.disk();
+        let cell = self.cell();
+        if !cell.is_dormant() {
+            return;
+        }
+
+        let state = cell.state.clone();
+        drop(cell);
+        self.state_file.flush(state);
+    }
+
+    /// Returns whether the container can be dropped from memory, if nothing holds this handle.
+    pub(super) fn can_be_shelved(&self) -> bool {
+        self.state_file.is_flushed() && self.cell().is_dormant()
+    }
+
     fn disk(&self) -> MutexGuard<'_, ()> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -238,7 +288,7 @@ impl ContainerHandle {
     }
 
     pub(crate) fn record_path(&self) -> PathBuf {
-        self.dir.join("container.json")
+        self.dir.join(RECORD_FILE)
     }
 
     pub(crate) fn paths(&self) -> ContainerPaths {

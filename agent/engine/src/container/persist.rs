@@ -25,7 +25,12 @@ pub(crate) fn sync_written_file(path: &Path) -> io::Result<()> {
 
 /// Reads a file; returns `None` if it is missing or incomplete.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    json::from_slice(&std::fs::read(path).ok()?).ok()
+    try_read_json(path).ok()
+}
+
+pub(super) fn try_read_json<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    json::from_slice(&std::fs::read(path)?)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
 }
 
 /// Removes other users' permissions from a file that an earlier version of Hoist created.

@@ -4,6 +4,7 @@
 //! changes that matter after a reboot, in the background.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_toolbox::CleanUp;
@@ -16,6 +17,8 @@ pub(crate) const STATE_FILE: &str = "state.json";
 pub(super) struct StateFile {
     durable: PathBuf,
     recent: PathBuf,
+    /// Whether the latest state may be missing from `state.json`.
+    is_ahead: AtomicBool,
     /// What `state.json` is to have.
     unsynced: Mutex<Option<ContainerRunState>>,
     /// Held while that is written.
@@ -47,6 +50,7 @@ impl StateFile {
         let file = Self {
             durable: dir.join(STATE_FILE),
             recent,
+            is_ahead: AtomicBool::new(newer.is_some()),
             unsynced: Mutex::new(unsynced),
             disk: Mutex::new(DiskState::Writable),
         };
@@ -54,6 +58,7 @@ impl StateFile {
     }
 
     pub(super) fn write(self: &Arc<Self>, state: ContainerRunState, must_last: bool, is_temporary: bool) {
+        self.is_ahead.store(true, Ordering::SeqCst);
         let written = write_json(&self.recent, &state, false);
         if let Err(error) = &written {
             tracing::warn!(%error, "cannot keep a container's state in the run root");
@@ -84,6 +89,32 @@ impl StateFile {
                 }
                 lock(&self.unsynced).get_or_insert(state);
             }
+        }
+    }
+
+    /// Returns whether `state.json` alone has the latest state.
+    pub(super) fn is_flushed(&self) -> bool {
+        !self.is_ahead.load(Ordering::SeqCst)
+    }
+
+    /// Syncs all of the latest state to `state.json`, and then removes the file in the run root, which takes a page of
+    /// memory. The caller prevents a concurrent [`write`](Self::write).
+    pub(super) fn flush(&self, latest: ContainerRunState) {
+        if self.is_flushed() {
+            return;
+        }
+
+        self.sync();
+        if read_json::<ContainerRunState>(&self.durable).as_ref() != Some(&latest) {
+            *lock(&self.unsynced) = Some(latest);
+            self.sync();
+        }
+
+        // A background write may have taken the state, and may yet fail.
+        let _disk = lock(&self.disk);
+        if lock(&self.unsynced).is_none() {
+            std::fs::remove_file(&self.recent).or_warn("remove an outdated state", &self.recent);
+            self.is_ahead.store(self.recent.exists(), Ordering::SeqCst);
         }
     }
 

@@ -13,7 +13,7 @@ impl Engine {
     }
 
     pub fn has_container_of(&self, owner: &ClaimOwner) -> bool {
-        let handles = self.inner.registry.all();
+        let handles = self.inner.registry.loaded();
         handles.iter().any(|handle| handle.record().claimant().is_some_and(|claim| claim.owner == *owner))
     }
 

@@ -30,8 +30,8 @@ impl Engine {
     /// If the snapshot cannot be read.
     #[hoist_toolbox::boxed]
     pub async fn size(&self, name: &str) -> Result<(u64, u64)> {
-        let handle = self.inner.registry.find(name)?;
-        Ok(self.inner.options.images.snapshot_size(handle.id.as_str()).await?)
+        let id = self.resolve(name)?;
+        Ok(self.inner.options.images.snapshot_size(id.as_str()).await?)
     }
 
     /// Returns the directory with the own files of a stopped container, and the paths in it, without a leading slash, that

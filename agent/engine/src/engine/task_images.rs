@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hoist_image::{CachedImage, Error, Image, ImageId, ImageRemoveOptions, PullOptions, Reference, TransferProgress};
-use hoist_proto::label;
+use hoist_proto::id::ContainerId;
 use hoist_toolbox::blocking;
 
 use super::Engine;
-use crate::{Container, ContainerListOptions, ContainerRemoveOptions, ContainerStatus};
+use crate::ContainerRemoveOptions;
 
 impl Engine {
     /// Pulls an image that a task needs now or soon. Unlike one that a user has pulled, it may be removed again.
@@ -85,26 +85,16 @@ impl Engine {
 
     /// Removes an image, unless it has other containers than those of finished jobs. Their logs are kept.
     async fn evict(&self, id: &ImageId, name: &str) -> bool {
-        let list = async || self.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await.ok();
-        let Some(mut users) = list().await else { return false };
-        users.retain(|container| container.image_id == id.to_string());
-        let is_finished_job = |container: &Container| {
-            let has = |label| container.spec.labels.contains_key(label);
-            has(label::JOB) && !has(label::SESSION) && container.state.status == ContainerStatus::Exited
-        };
-        if !users.iter().all(is_finished_job) {
-            return false;
-        }
-        for container in users.iter().map(|container| container.id.as_str()) {
+        let Some(users) = self.finished_jobs_of(id) else { return false };
+        for container in users.iter().map(ContainerId::as_str) {
             if self.keep_log(container).await.is_err()
                 || self.remove(container, ContainerRemoveOptions::default()).await.is_err()
             {
                 return false;
             }
         }
-        let Some(all) = list().await else { return false };
-        let options =
-            ImageRemoveOptions { used_by: all.iter().flat_map(Container::image_uses).collect(), ..Default::default() };
+
+        let options = ImageRemoveOptions { used_by: self.images_in_use(), ..Default::default() };
         let is_removed = self.images().remove(&id.to_string(), options).await.is_ok();
         if is_removed {
             self.images().unmark_cached(id);

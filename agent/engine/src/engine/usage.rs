@@ -48,12 +48,16 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn usage(&self) -> Vec<ContainerUsage> {
         let inner = self.inner.clone();
-        blocking(move || inner.registry.all().iter().filter_map(|handle| measure(&inner, handle)).collect()).await
+        blocking(move || inner.registry.loaded().iter().filter_map(|handle| measure(&inner, handle)).collect()).await
     }
 }
 
 fn measure(engine: &EngineInner, handle: &ContainerHandle) -> Option<ContainerUsage> {
     let cell = handle.cell();
+    if !cell.is_reported() {
+        return None;
+    }
+
     let record = cell.record.clone();
     let pid = cell.state.pid;
     let started = cell.state.started_at;

@@ -66,7 +66,7 @@ impl EngineInner {
 
     pub(crate) async fn check_claimed_data(&self, claimant: Option<Claim>, mounts: Vec<Mount>) -> Result<()> {
         let volumes = self.options.volumes.clone();
-        let containers = self.registry.all();
+        let containers = self.registry.loaded();
         let has_container = move |service: &ServiceId| {
             containers.iter().any(|handle| handle.record().claimant().is_some_and(|claim| claim.service == *service))
         };
@@ -133,7 +133,7 @@ impl EngineInner {
         }
 
         let mut writers = Vec::new();
-        for handle in self.registry.all().into_iter().filter(|handle| handle.id != record.id) {
+        for handle in self.registry.loaded().into_iter().filter(|handle| handle.id != record.id) {
             let other = handle.record();
             let is_alive = |status: ContainerStatus| status.is_up() || status == ContainerStatus::Restarting;
             let shares = |theirs: &Mount| own.iter().any(|mount| mount.writes_same_data(theirs));
@@ -156,7 +156,7 @@ impl EngineInner {
         let is_first_time = !volumes.has_adopted_containers();
 
         let mut containers = Vec::new();
-        for handle in self.registry.all() {
+        for handle in self.registry.loaded() {
             let is_up = handle.status().is_up();
             let started = handle.cell().state.started_at.filter(|_| is_up || is_first_time);
             containers.extend(started.map(|at| (Reverse((is_up, at)), handle.record())));

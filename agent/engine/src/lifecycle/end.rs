@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hoist_proto::spec::RestartPolicy;
 use hoist_runtime::supervisor::{ProcessExit, SupervisorReply, read_exit};
@@ -131,6 +131,7 @@ impl EngineInner {
             state.status = if next.is_some() { ContainerStatus::Restarting } else { ContainerStatus::Exited };
             state.restart_count += u32::from(next.is_some());
             cell.execs.clear();
+            cell.exited = Some(Instant::now());
             cell.exits += 1;
             if next.is_some() {
                 cell.care = tokio_util::sync::CancellationToken::new();

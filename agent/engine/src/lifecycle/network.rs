@@ -83,7 +83,7 @@ impl EngineInner {
             }
             _ => false,
         };
-        if !self.registry.all().iter().any(is_guest) {
+        if !self.registry.loaded().iter().any(is_guest) {
             return;
         }
         let (id, networks) = (owner.id.as_str(), &self.options.networks);

@@ -30,21 +30,18 @@ pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
     for dir in [&root, &running] {
         hoist_image::spread_subdirectories(dir);
     }
-    let mut ids = HashSet::new();
+    let mut unreadable = HashSet::new();
     for entry in fs_err::read_dir(&root)? {
         let entry = entry?;
         let Ok(id) = entry.file_name().to_string_lossy().parse::<ContainerId>() else { continue };
         match load(engine, &id) {
-            Some(handle) => {
-                ids.insert(id);
-                engine.registry.insert(Arc::new(handle));
-            }
+            Some(handle) => engine.registry.insert_recovered(handle),
             None if !is_unfinished(&entry.path()) => {
                 let remedy =
                     "cannot read a container's record, so it is not listed: repair the file, or remove its directory";
                 damage::report(&entry.path().join("container.json"), remedy);
                 engine.note_unlisted(&id);
-                ids.insert(id);
+                unreadable.insert(id);
             }
             None => {
                 tracing::info!(container = %id, "removing a container whose creation or removal was interrupted");
@@ -59,7 +56,8 @@ pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
             }
         }
     }
-    let handles = engine.registry.all();
+    let is_known = |id: &ContainerId| engine.registry.contains(id) || unreadable.contains(id);
+    let handles = engine.registry.loaded();
     let mut alive = Vec::new();
     for handle in &handles {
         if let Some(channel) = adopt(engine, handle).await {
@@ -74,12 +72,12 @@ pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
         tracing::warn!(%error, "cannot restore the networks");
     }
     for snapshot in engine.options.images.snapshots().await.unwrap_or_default() {
-        if snapshot.parse::<ContainerId>().is_ok_and(|id| !ids.contains(&id)) {
+        if snapshot.parse::<ContainerId>().is_ok_and(|id| !is_known(&id)) {
             engine.options.images.remove_snapshot(&snapshot).await.or_warn("remove a container's files", &snapshot);
         }
     }
     let live: HashSet<String> = live.into_iter().collect();
-    remove_leftovers(engine, &ids, &live);
+    remove_leftovers(engine, is_known, &live);
     engine.adopt_claims();
     for (handle, channel) in alive {
         engine.spawn_exit_monitor(&handle, channel);
@@ -225,14 +223,14 @@ async fn settle(engine: &Arc<EngineInner>, handle: &Arc<ContainerHandle>) -> Res
 }
 
 /// Removes what belongs to no existing container: run directories, secrets, cgroups.
-fn remove_leftovers(engine: &EngineInner, known: &HashSet<ContainerId>, live: &HashSet<String>) {
+fn remove_leftovers(engine: &EngineInner, is_known: impl Fn(&ContainerId) -> bool, live: &HashSet<String>) {
     let names = |dir: &std::path::Path| -> Vec<ContainerId> {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok()).collect()
     };
     let run = engine.options.run_root.join("containers");
     for id in names(&run) {
-        if !known.contains(&id) && !live.contains(id.as_str()) {
+        if !is_known(&id) && !live.contains(id.as_str()) {
             let path = format!("{}/{id}", engine.options.cgroup_parent.trim_matches('/'));
             if let Err(error) = remove_cgroup(&path) {
                 tracing::warn!(container = %id, %error, "cannot remove a leftover cgroup");
@@ -242,7 +240,7 @@ fn remove_leftovers(engine: &EngineInner, known: &HashSet<ContainerId>, live: &H
         }
     }
     for id in names(engine.secrets.root()) {
-        if !known.contains(&id) {
+        if !is_known(&id) {
             std::fs::remove_dir_all(engine.secrets.dir(&id)).or_warn("remove a container's secrets", id.as_str());
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hoist_proto::label;
+use hoist_proto::{id::ContainerId, label};
 use hoist_toolbox::CleanUp;
 
 use super::mounts;
@@ -17,7 +17,10 @@ use crate::{EngineError, Result, StopTimeout};
 
 impl EngineInner {
     pub(crate) async fn remove(self: &Arc<Self>, name: &str, options: ContainerRemoveOptions) -> Result<()> {
-        let handle = self.registry.find(name)?;
+        let handle = match self.registry.find(name) {
+            Err(error @ EngineError::UnreadableRecord { .. }) => return self.remove_unreadable(name, error).await,
+            found => found?,
+        };
         let status = handle.status();
         if (status.is_up() || status == ContainerStatus::Restarting) && !options.force {
             let state = status.as_str();
@@ -62,6 +65,24 @@ impl EngineInner {
         }
         self.forget(handle, &record, options.volumes);
         Ok(())
+    }
+
+    /// Removes the container of a finished job without its record. Its anonymous volumes stay.
+    async fn remove_unreadable(&self, name: &str, error: EngineError) -> Result<()> {
+        let id = self.registry.resolve(name)?;
+        // Another call may have read the record meanwhile.
+        let name = self.registry.remove_shelved(&id).ok_or(error)?;
+
+        let volumes = &self.options.volumes;
+        volumes.list().into_iter().for_each(|volume| volumes.release(&volume.name, id.as_str()));
+        self.selinux.release(&id);
+        self.execs.remove_finished(&id);
+        let attributes = [("name".to_owned(), name)].into();
+        self.events.publish("container", "destroy", EventActor { id: id.to_string(), attributes });
+
+        std::fs::remove_dir_all(self.secrets.dir(&id)).or_warn("remove a container's secrets", id.as_str());
+        std::fs::remove_dir_all(self.container_dir(&id)).or_warn("remove a container's directory", id.as_str());
+        Ok(self.options.images.remove_snapshot(id.as_str()).await?)
     }
 
     /// Forgets a container that was removed from the disk, and notifies callers that wait for that.
@@ -131,9 +152,23 @@ impl EngineInner {
         Ok(snapshot?)
     }
 
+    /// Returns all containers but the shelved ones that are known not to match.
+    fn prune_candidates(&self, options: &PruneOptions) -> Vec<ContainerId> {
+        let (loaded, mut ids) = self.registry.loaded_and_shelved(|shelf| {
+            let chosen = shelf.select(&options.labels, |one| options.until.is_none_or(|until| one.created < until));
+            chosen.into_iter().map(|(id, _)| id).collect::<Vec<_>>()
+        });
+
+        ids.extend(loaded.iter().map(|handle| handle.id.clone()));
+        ids.sort();
+        ids
+    }
+
     pub(crate) async fn prune(self: &Arc<Self>, options: &PruneOptions) -> Result<PruneReport> {
         let mut report = PruneReport::default();
-        for handle in self.registry.all() {
+        for id in self.prune_candidates(options) {
+            // It has been removed meanwhile, or its labels are unknown.
+            let Ok(handle) = self.registry.find(id.as_str()) else { continue };
             let record = handle.record();
             let has = |label: &String| record.effective.has_label(label);
             let fits = options.until.is_none_or(|until| record.created < until)

@@ -36,7 +36,7 @@ impl EngineInner {
     pub(crate) async fn shut_down(self: &Arc<Self>) {
         self.going_down.store(true, Ordering::SeqCst);
         let mut projects: HashMap<String, Vec<(ShutdownDependencies, Arc<ContainerHandle>)>> = HashMap::new();
-        for handle in self.registry.all().into_iter().filter(|handle| handle.status().is_up()) {
+        for handle in self.registry.loaded().into_iter().filter(|handle| handle.status().is_up()) {
             let record = handle.record();
             let labels = &record.effective.labels;
             // A container without a project does not wait for others.

@@ -68,7 +68,7 @@ impl EngineInner {
 
     fn service_logs(&self, selection: &LogSelection) -> Vec<ServiceLog> {
         // In this order, a container that is being removed is in at least one of the two lists.
-        let handles = self.registry.all();
+        let handles = self.registry.loaded();
         let kept = self.log_store.list(selection);
         let mut logs: BTreeMap<ContainerId, ServiceLog> = kept.into_iter().map(|log| (log.id.clone(), log)).collect();
 
@@ -130,7 +130,7 @@ impl Engine {
     ) {
         let store = &self.inner.log_store;
         let mut listed = store.retain_for_tasks(is_listed);
-        listed.retain(|id| self.inner.registry.find(id.as_str()).is_err());
+        listed.retain(|id| !self.inner.registry.contains(id));
 
         for log in listed.iter().filter_map(describe) {
             let removed = Some(self.inner.options.clock.now());

@@ -3,8 +3,10 @@
 mod effective;
 mod links;
 
+use hoist_image::ImageId;
 use hoist_proto::clock::Timestamp;
 use hoist_proto::id::ContainerId;
+use hoist_proto::label;
 use hoist_proto::spec::{ContainerSpec, Mount};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +47,7 @@ pub(crate) struct PlannedMount {
     pub anonymous: bool,
     /// The mounted image. `None` in older records and if the image was missing: each start then looks up the name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub image: Option<hoist_image::ImageId>,
+    pub image: Option<ImageId>,
 }
 
 impl ContainerRecord {
@@ -57,7 +59,24 @@ impl ContainerRecord {
     /// Returns whether the container runs a task, so that the node's agent decides when it starts.
     pub(crate) fn belongs_to_task(&self) -> bool {
         // Do not use the effective labels: an image that was committed from a task's container has this label too.
-        self.spec.labels.contains_key(hoist_proto::label::TASK)
+        self.spec.labels.contains_key(label::TASK)
+    }
+
+    /// Returns whether the container runs a task of a job that is not a session.
+    pub(crate) fn is_batch_job(&self) -> bool {
+        let labels = &self.spec.labels;
+        self.belongs_to_task() && labels.contains_key(label::JOB) && !labels.contains_key(label::SESSION)
+    }
+
+    /// Returns the images that the container mounts, with the names by which they were requested.
+    pub(crate) fn mounted_images(&self) -> impl Iterator<Item = (ImageId, String)> {
+        self.mounts.iter().filter_map(|planned| planned.image.clone().zip(planned.mount.source.clone()))
+    }
+
+    /// Returns the container's own image, and then those that it mounts.
+    pub(crate) fn images(&self) -> Vec<(ImageId, String)> {
+        let own = self.image_id.parse().ok().map(|image| (image, self.spec.image.clone()));
+        own.into_iter().chain(self.mounted_images()).collect()
     }
 }
 

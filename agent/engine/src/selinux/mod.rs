@@ -9,11 +9,12 @@ mod policy;
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use hoist_proto::id::ContainerId;
 
+use crate::interned::Interned;
 use crate::model::SelinuxLabels;
 use crate::{EngineError, Result};
 use context::SelinuxContext;
@@ -30,7 +31,22 @@ pub(crate) struct Selinux {
     is_active: bool,
     policy: Option<SelinuxPolicy>,
     is_wanted: bool,
-    levels: Mutex<BTreeMap<ContainerId, String>>,
+    levels: Mutex<ReservedLevels>,
+}
+
+/// The categories of all containers, of which several may have the same.
+#[derive(Default)]
+struct ReservedLevels {
+    by_container: BTreeMap<ContainerId, Arc<String>>,
+    taken: Interned<String>,
+}
+
+impl ReservedLevels {
+    fn release(&mut self, id: &ContainerId) {
+        if let Some(categories) = self.by_container.remove(id) {
+            self.taken.release(&categories);
+        }
+    }
 }
 
 impl Selinux {
@@ -90,7 +106,7 @@ impl Selinux {
     }
 
     pub(crate) fn release(&self, id: &ContainerId) {
-        self.levels().remove(id);
+        self.levels().release(id);
     }
 
     /// Returns the labels that a container runs with. Stored ones do not apply while SELinux is disabled, so that the
@@ -118,7 +134,7 @@ impl Selinux {
         self.policy.as_ref().map_or(file_label, |policy| &policy.read_only).to_owned()
     }
 
-    fn levels(&self) -> MutexGuard<'_, BTreeMap<ContainerId, String>> {
+    fn levels(&self) -> MutexGuard<'_, ReservedLevels> {
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -132,23 +148,24 @@ pub(crate) fn options_for_same_label(labels: &SelinuxLabels) -> Vec<String> {
     parts.into_iter().filter_map(|(name, value)| Some(format!("{name}:{}", value?))).collect()
 }
 
-fn reserve(levels: &mut BTreeMap<ContainerId, String>, id: &ContainerId, labels: &SelinuxLabels) {
+fn reserve(levels: &mut ReservedLevels, id: &ContainerId, labels: &SelinuxLabels) {
     let level = SelinuxContext::parse(&labels.process).and_then(|context| context.level);
     if let Some((_, categories)) = level.and_then(|level| level.split_once(':')) {
-        levels.insert(id.clone(), categories.to_owned());
+        levels.release(id);
+        levels.by_container.insert(id.clone(), levels.taken.acquire(categories.to_owned()));
     }
 }
 
 /// Returns two categories that no container has. The search starts at a place that the random id decides, so that a new
 /// container is unlikely to get access to files that a removed one has left.
-fn free_categories(id: &ContainerId, taken: &BTreeMap<ContainerId, String>) -> String {
+fn free_categories(id: &ContainerId, levels: &ReservedLevels) -> String {
     let start = u32::from_str_radix(&id.as_str()[..5], 16).unwrap_or_default();
     let pairs = (start..start + MCS_CATEGORY_COUNT * MCS_CATEGORY_COUNT)
         .map(|at| (at / MCS_CATEGORY_COUNT % MCS_CATEGORY_COUNT, at % MCS_CATEGORY_COUNT));
     pairs
         .filter(|(one, other)| one != other)
         .map(|(one, other)| format!("c{},c{}", one.min(other), one.max(other)))
-        .find(|pair| pair != UNCONFINED_CATEGORIES && !taken.values().any(|other| other == pair))
+        .find(|pair| pair != UNCONFINED_CATEGORIES && !levels.taken.contains(pair))
         .expect("there are more pairs than a machine can have containers")
 }
 
@@ -231,14 +248,17 @@ mod tests {
     fn no_two_containers_get_the_same_categories() {
         // One search starts just before the categories of unconfined containers; the other has to wrap around.
         let ids = ["ffbfc", "ffffc"].map(|start| format!("{start:0<64}").parse::<ContainerId>().unwrap());
-        let mut taken = BTreeMap::new();
+        let mut taken = ReservedLevels::default();
         for id in ids.iter().cycle().take(20) {
             let pair = free_categories(id, &taken);
-            assert!(pair != UNCONFINED_CATEGORIES && !taken.values().any(|other| *other == pair), "{pair}");
+            assert!(
+                pair != UNCONFINED_CATEGORIES && !taken.by_container.values().any(|other| **other == pair),
+                "{pair}"
+            );
             let labels = SelinuxLabels { process: format!("u:r:t:s0:{pair}"), mount: String::new() };
             reserve(&mut taken, &ContainerId::random(), &labels);
         }
-        assert_eq!(taken.len(), 20);
+        assert_eq!(taken.by_container.len(), 20);
     }
 
     #[test]

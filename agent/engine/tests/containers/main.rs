@@ -3,6 +3,7 @@
 
 mod abandoned;
 mod apparmor;
+mod finished_jobs;
 mod logs;
 mod monitor;
 #[path = "../support/mod.rs"]
@@ -40,6 +41,7 @@ fn main() -> std::process::ExitCode {
             ("lifecycle_hooks_run_in_order", monitor::lifecycle_hooks_run_in_order),
             ("abandoned_changes_run_to_their_end", abandoned::changes_run_to_their_end),
             ("name_is_free_after_an_abandoned_removal", abandoned::name_is_free_after_an_abandoned_removal),
+            ("lists_choose_among_finished_jobs", finished_jobs::lists_choose_among_finished_jobs),
         ],
         &[
             ("storage_size_limit_is_enforced", storage_size_limit_is_enforced),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State as With, http::HeaderMap};
-use hoist_engine::{Container, ContainerListOptions, ContainerStatus};
+use hoist_engine::{Container, ContainerListOptions, ContainerStatus, FinishedJobs};
 use hoist_proto::{clock::Timestamp, label};
 use regex::Regex;
 
@@ -56,17 +56,23 @@ pub async fn list(
         || filters.has("before")
         || filters.has("since");
     let condition = ContainerListFilter::read(&state, filters).await?;
-    let containers =
-        state.engine.list(ContainerListOptions { all, labels: condition.filters.get("label").to_vec() }).await?;
+    let options = ContainerListOptions { all, labels: condition.filters.get("label").to_vec() };
+    let mut containers = state.engine.containers(options, condition.finished_jobs()).await;
     let now = state.now();
-    let chosen = containers.iter().filter(|one| condition.fits(one)).take(limit.unwrap_or(usize::MAX));
     let links = state.engine.links();
+
     let mut lines = Vec::new();
-    for container in chosen {
+    while lines.len() < limit.unwrap_or(usize::MAX)
+        && let Some(container) = containers.next().await
+    {
+        if !condition.fits(&container) {
+            continue;
+        }
+
         let mut line = if params.flag("size") {
-            sized_summary(&state, container, version).await
+            sized_summary(&state, &container, version).await
         } else {
-            inspect::summary(container, now, version)
+            inspect::summary(&container, now, version)
         };
         let aliases = links.iter().filter(|link| link.to == container.id);
         line.names.extend(aliases.map(|link| format!("/{}/{}", link.holder_name, link.alias)));
@@ -97,17 +103,16 @@ pub async fn sized_summary(state: &ApiState, container: &Container, version: Api
 }
 
 /// Returns the images of containers that were committed from one of these, directly or not.
-async fn descendants(state: &ApiState, ancestors: &[String]) -> Result<Vec<String>, ApiError> {
-    let containers = state.engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await?;
+async fn descendants(state: &ApiState, ancestors: &[String]) -> Vec<String> {
     let mut found = Vec::new();
-    for id in containers.into_iter().map(|container| container.image_id).collect::<BTreeSet<_>>() {
+    for id in state.engine.images_in_use().iter().map(|user| user.image.to_string()).collect::<BTreeSet<_>>() {
         let (mut lineage, mut next) = (BTreeSet::new(), Some(id.clone()));
         while let Some(image) = next.filter(|image| lineage.insert(image.clone())) {
             next = state.engine.images().get(&image).await.ok().and_then(|image| Some(image.parent?.to_string()));
         }
         found.extend(ancestors.iter().any(|ancestor| lineage.contains(ancestor)).then_some(id));
     }
-    Ok(found)
+    found
 }
 
 /// The filters, with the values that must be looked up first.
@@ -152,7 +157,7 @@ impl ContainerListFilter {
             ancestors.extend(state.engine.images().get(name).await.ok().map(|image| image.id.to_string()));
         }
         if !ancestors.is_empty() {
-            ancestors.extend(descendants(state, &ancestors).await?);
+            ancestors.extend(descendants(state, &ancestors).await);
         }
         let ports = ["publish", "expose"]
             .into_iter()
@@ -160,6 +165,13 @@ impl ContainerListFilter {
             .collect();
         let [before, since] = moments;
         Ok(Self { filters, names, before, since, ancestors, ports })
+    }
+
+    /// Avoids reading the containers of finished jobs if none can fit.
+    fn finished_jobs(&self) -> FinishedJobs {
+        let allows_exited = self.filters.any("status", |status| status == ContainerStatus::Exited.as_str());
+        let allows_tasks = self.filters.any("is-task", |value| matches!(value.as_str(), "true" | "1"));
+        if allows_exited && allows_tasks { FinishedJobs::Include } else { FinishedJobs::Omit }
     }
 
     fn fits(&self, one: &Container) -> bool {

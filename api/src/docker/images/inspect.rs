@@ -95,7 +95,7 @@ pub async fn inspect(
     let image = find(&state, name, &params).await?;
     let shown = if manifests {
         let variants = state.engine.images().variants_of(&image.id).await?;
-        let all = super::list::manifests(&variants, &super::used_by(&state).await?);
+        let all = super::list::manifests(&variants, &state.engine.image_uses());
         let is_hidden = misleads_compose(&state, headers, &all).await?;
         (!is_hidden).then_some(all)
     } else {

@@ -51,7 +51,7 @@ pub async fn list(
         ));
     }
     let with_manifests = version >= ApiVersion(1, 47) && params.flag("manifests");
-    let users = if version >= ApiVersion(1, 51) || with_manifests { super::used_by(&state).await? } else { Vec::new() };
+    let users = if version >= ApiVersion(1, 51) || with_manifests { state.engine.image_uses() } else { Vec::new() };
     let lines = images.iter().map(|image| {
         let mut line = line(image, version);
         if params.flag("shared-size") {

@@ -79,20 +79,6 @@ pub fn reader(body: Body) -> impl tokio::io::AsyncRead + Send + Unpin + 'static 
     tokio_util::io::StreamReader::new(body.into_data_stream().map_err(std::io::Error::other))
 }
 
-/// Returns all containers, with the images that they use.
-///
-/// # Errors
-/// Fails if the engine cannot list the containers.
-pub async fn used_by(state: &ApiState) -> Result<Vec<hoist_image::ContainerUse>, ApiError> {
-    let options = hoist_engine::ContainerListOptions { all: true, ..hoist_engine::ContainerListOptions::default() };
-    Ok(users(state.engine.list(options).await?))
-}
-
-/// Converts containers to the form that the image store needs.
-pub fn users(containers: Vec<hoist_engine::Container>) -> Vec<hoist_image::ContainerUse> {
-    containers.iter().flat_map(hoist_engine::Container::image_uses).collect()
-}
-
 /// Publishes an event about an image without labels, for example after its removal.
 pub fn publish(state: &ApiState, action: &str, id: &str, name: &str) {
     told(state, action, (id, name), BTreeMap::new());

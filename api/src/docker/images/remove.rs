@@ -3,7 +3,7 @@
 use axum::{Json, extract::State as With, http::StatusCode};
 use hoist_image::{ContainerUse, ImageRemoveOptions, PruneOptions, RemovedItem};
 
-use super::{inspect::platforms, publish, publish_with, pull::reference, used_by};
+use super::{inspect::platforms, publish, publish_with, pull::reference};
 use crate::{ApiState, dto::image as dto, error::ApiError, params::QueryParams};
 
 /// `POST /images/{name}/tag`.
@@ -29,7 +29,7 @@ pub async fn remove(
     let options = ImageRemoveOptions {
         force: params.flag("force"),
         no_prune: params.flag("noprune"),
-        used_by: used_by(&state).await?,
+        used_by: state.engine.image_uses(),
         platforms,
     };
     let removed = state.engine.images().remove(name, options).await?;
@@ -64,7 +64,7 @@ pub async fn prune(
         label: filters.get("label").to_vec(),
         label_not: filters.get("label!").to_vec(),
         until: filters.until(state.now())?,
-        used_by: [used_by(&state).await?, needed_by_services(&state).await].concat(),
+        used_by: [state.engine.images_in_use(), needed_by_services(&state).await].concat(),
     };
     let report = state.engine.images().prune(options).await?;
     let removed = tell(&state, report.removed);
