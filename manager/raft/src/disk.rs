@@ -28,6 +28,7 @@ struct SimulatedDiskState {
     /// How many more writes and syncs succeed, if there is a limit.
     left: Option<u32>,
     open: u64,
+    transferred_bytes: usize,
 }
 
 impl SimulatedDisk {
@@ -59,6 +60,12 @@ impl SimulatedDisk {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.state().now.is_empty()
+    }
+
+    /// Returns how many bytes were read and written so far.
+    #[cfg(test)]
+    pub(crate) fn transferred_bytes(&self) -> usize {
+        self.state().transferred_bytes
     }
 
     /// Returns another, empty file on the same disk.
@@ -147,7 +154,8 @@ impl StorageBackend for SimulatedDiskHandle {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let state = self.disk.state();
+        let mut state = self.disk.state();
+        state.transferred_bytes += out.len();
         let start = place(offset)?;
         let from = state.now.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(from);
@@ -179,6 +187,7 @@ impl StorageBackend for SimulatedDiskHandle {
         let mut state = self.to_write()?;
         let (start, end) = (place(offset)?, place(offset)? + data.len());
         state.now.get_mut(start..end).ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(data);
+        state.transferred_bytes += data.len();
         state.dirty.extend(start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
         Ok(())
     }

@@ -4,12 +4,9 @@
 //! the disk. After a power cut, redb falls back to the last complete commit, as if an interrupted write had never
 //! begun. Committed data that differs from what was written is reported as [`LogError::Damaged`].
 
-mod gather;
+mod entries;
 
-use std::{
-    collections::VecDeque,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use hoist_toolbox::DiskReservation;
 use hoist_toolbox::json;
@@ -17,6 +14,7 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
+use self::entries::EntryCache;
 use crate::{LogBootstrap, LogError, SimulatedDisk, seal::RecordCipher};
 
 const ENTRIES_TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
@@ -27,14 +25,14 @@ const CONF_INDEX_KEY: &str = "conf index";
 const IDENTITY_KEY: &str = "identity";
 const SNAPSHOT_KEY: &str = "snapshot";
 
-/// The log has few records, and all of them are kept decoded in memory, so there is no need to cache the pages as well.
-const CACHE_BYTES: usize = 512 << 10;
+/// Enough for the pages that every write touches. The others are rarely read.
+const CACHE_BYTES: usize = 128 << 10;
 const LOG_FORMAT_VERSION: u32 = 1;
 /// The name of a log that is being created.
 const PARTIAL_LOG_FILE: &str = "log.redb.new";
 
-/// Entries, hard state, membership and the last snapshot. All are on disk, and all except the snapshot are also in
-/// memory.
+/// Entries, hard state, membership and the last snapshot. All are on disk, and all except the snapshot and the applied
+/// entries are also in memory.
 pub struct RaftDiskLog {
     path: PathBuf,
     db: Database,
@@ -42,7 +40,7 @@ pub struct RaftDiskLog {
     seal: RecordCipher,
     pub(crate) identity: LogIdentity,
     /// Entries after `base`, without a gap.
-    pub(crate) entries: VecDeque<Entry>,
+    pub(crate) entries: EntryCache,
     /// The size of the entries after the last snapshot, in bytes.
     pub(crate) entry_bytes: usize,
     pub(crate) base: LogPosition,
@@ -171,7 +169,7 @@ impl RaftDiskLog {
             room: None,
             seal,
             identity: LogIdentity { format: LOG_FORMAT_VERSION, id: 1, base: LogPosition::default() },
-            entries: VecDeque::new(),
+            entries: EntryCache::empty_after(0),
             entry_bytes: 0,
             base: LogPosition::default(),
             hard: HardState::default(),
@@ -245,23 +243,22 @@ impl RaftDiskLog {
             Some(bytes) => (self.decode::<Snapshot>(SNAPSHOT_KEY, &bytes)?.take_metadata(), bytes.len()),
             None => (SnapshotMetadata::default(), 0),
         };
-        let (mut entries, mut entry_bytes) = (VecDeque::new(), 0);
+        let mut entries = EntryCache::empty_after(identity.base.index);
+        let mut entry_bytes = 0;
         let table = self.with(txn.open_table(ENTRIES_TABLE), "read")?;
         for row in self.with(table.iter(), "read")? {
             let (index, bytes) = self.with(row, "read")?;
             let index = index.value();
-            let expected = identity.base.index + entries.len() as u64 + 1;
+            let expected = entries.last_index() + 1;
             if index != expected {
                 return Err(self.damaged(format!("entry {expected} is missing (the next one is {index})")));
             }
-            let place = entry_place(index);
-            let entry: Entry = self.decode(&place, &self.unseal(&place, bytes.value())?)?;
             if index > snapshot.index {
                 entry_bytes += bytes.value().len();
             }
-            entries.push_back(entry);
+            entries.append(self.decode_entry(index, bytes.value())?);
         }
-        let last = identity.base.index + entries.len() as u64;
+        let last = entries.last_index();
         if hard.commit < identity.base.index || hard.commit > last {
             return Err(self.damaged(format!(
                 "entries up to {} were committed, but it contains only entries {} to {last}",
@@ -326,18 +323,13 @@ impl RaftDiskLog {
             self.conf = snapshot.get_metadata().get_conf_state().clone();
             self.conf_index = base.index;
             self.base = base;
-            self.entries.clear();
+            self.entries = EntryCache::empty_after(base.index);
             self.entry_bytes = 0;
         }
-        if let Some(first) = write.entries.first() {
-            let keep = first.index.saturating_sub(self.base.index + 1);
-            self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
-            for entry in write.entries {
-                self.entries.push_back(entry.clone());
-                gather::gather_last_group(&mut self.entries);
-            }
-            self.entry_bytes += sizes;
+        for entry in write.entries {
+            self.entries.append(entry.clone());
         }
+        self.entry_bytes += sizes;
         if let Some((conf, index)) = write.conf {
             (self.conf, self.conf_index) = (conf.clone(), index);
         }
@@ -356,15 +348,21 @@ impl RaftDiskLog {
         self.identity.base = keep_from;
         self.put_identity(&txn)?;
         self.remove_entries(&txn, 0, keep_from.index)?;
+        let entry_bytes = self.entry_bytes_after(&txn, snapshot.get_metadata().index)?;
         self.commit(txn)?;
-        let gone = usize::try_from(keep_from.index - self.base.index).unwrap_or(usize::MAX);
-        self.entries.drain(..gone.min(self.entries.len()));
-        let last = snapshot.get_metadata().index;
-        self.entry_bytes = self.entries.iter().filter(|entry| entry.index > last).map(|entry| entry.data.len()).sum();
+
+        self.entries.remove_through(keep_from.index);
+        self.entry_bytes = entry_bytes;
         self.base = keep_from;
         self.snapshot = snapshot.get_metadata().clone();
         self.snapshot_bytes = snapshot.get_data().len();
         Ok(())
+    }
+
+    fn entry_bytes_after(&self, txn: &WriteTransaction, index: u64) -> Result<usize, LogError> {
+        let table = self.with(txn.open_table(ENTRIES_TABLE), "read")?;
+        let rows = self.with(table.range(index + 1..), "read")?;
+        rows.map(|row| Ok(self.with(row, "read")?.1.value().len())).sum()
     }
 
     /// Reads the last snapshot from disk; the result is empty if no snapshot was ever taken.
@@ -409,8 +407,7 @@ impl RaftDiskLog {
 
     /// Removes the entries from `first` to `last`, both included.
     fn remove_entries(&self, txn: &WriteTransaction, first: u64, last: u64) -> Result<(), LogError> {
-        let known = self.entries.front().zip(self.entries.back()).map(|(a, b)| (a.index, b.index));
-        if known.is_none_or(|(front, back)| last < front || first > back) {
+        if last <= self.base.index || first > self.last() {
             return Ok(());
         }
         let mut table = self.with(txn.open_table(ENTRIES_TABLE), "written")?;

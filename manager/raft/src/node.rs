@@ -3,12 +3,11 @@
 //! A `Ready` is handled in the order that raft requires: send the messages that may go out immediately, install any
 //! snapshot, apply committed entries, persist the rest, and send the messages that had to wait for persistence.
 
-use std::{
-    collections::BTreeMap,
-    sync::mpsc::{Receiver, TryRecvError, channel},
-};
+mod compaction;
 
-use hoist_store::{ProposeError, RecordChange, Store, Tables, decode_changes, encode_changes, encode_snapshot};
+use std::collections::BTreeMap;
+
+use hoist_store::{ProposeError, RecordChange, Store, decode_changes, encode_changes};
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
@@ -18,25 +17,14 @@ use raft::{
     },
 };
 
+use self::compaction::{Compaction, with_tables};
+pub use self::compaction::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
 use crate::{
     LogBootstrap, LogEnd, LogError, RaftDiskLog, RaftLeaderStatus, RaftMemberStatus, RaftNodeConfig, RaftStartError,
-    RaftTransport, SimulatedEnvironment,
-    log::{LogPosition, LogWriteBatch},
-    pace::ElectionBackoff,
-    reads::PendingReads,
-    replay::replay,
-    slog_to_tracing,
-    waiter::ProposalWaiter,
+    RaftTransport, SimulatedEnvironment, log::LogWriteBatch, pace::ElectionBackoff, reads::PendingReads,
+    replay::replay, slog_to_tracing, waiter::ProposalWaiter,
 };
 
-/// How many entries are written before a snapshot is taken and the log is compacted; `COMPACT_BYTES` of log have the
-/// same effect. This does not happen before the log is twice as large as the last snapshot, so that snapshots cost less
-/// than the entries that they replace.
-pub const SNAPSHOT_INTERVAL: u64 = 2_000;
-const COMPACT_BYTES: usize = 2 << 20;
-/// How many entries stay after a snapshot, for followers that are slightly behind.
-pub const ENTRIES_FOR_SLOW_FOLLOWERS: u64 = 100;
-const SIMULATION_RETAINED_ENTRIES: u64 = 10;
 /// The minimum number of ticks that a follower waits for a leader before it starts an election; the maximum is twice as
 /// many.
 const ELECTION_TICKS: usize = 10;
@@ -56,8 +44,7 @@ pub(crate) struct RaftNode {
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
     joined: bool,
-    /// The snapshot that is being created.
-    compacting: Option<Receiver<Snapshot>>,
+    compaction: Compaction,
     next_proposal: u64,
     simulated: Option<SimulatedEnvironment>,
     /// How many ticks have passed.
@@ -109,7 +96,7 @@ impl RaftNode {
             waiting: BTreeMap::new(),
             reads: PendingReads::new(),
             joined: false,
-            compacting: None,
+            compaction: Compaction::Idle,
             next_proposal: 1,
             simulated,
             ticks: 0,
@@ -228,7 +215,7 @@ impl RaftNode {
     fn predecessor_wrote_after(&self, base: u64) -> bool {
         let (log, term) = (&self.raw.raft.raft_log, self.raw.raft.term);
         let last = log.last_index();
-        if base >= last {
+        if base >= last || log.match_term(base + 1, term) {
             return false;
         }
         // Entries that can no longer be read were applied; the store's index then shows whether the tables have
@@ -310,14 +297,6 @@ impl RaftNode {
         self.raw.report_snapshot(to, status);
     }
 
-    /// Ensures that the log no longer contains its first entry.
-    pub(crate) fn prepare_for_joiners(&mut self) -> Result<(), RaftStartError> {
-        if self.raw.store().base.index == 0 {
-            self.compact(1)?;
-        }
-        Ok(())
-    }
-
     /// Handles everything that is ready. After an error the node has to be opened again.
     pub(crate) fn run_ready(&mut self, transport: &mut dyn RaftTransport) -> Result<(), RaftStartError> {
         while self.raw.has_ready() {
@@ -357,6 +336,9 @@ impl RaftNode {
                 self.fail_proposals(&ProposeError::Dropped);
             }
         }
+
+        let applied = self.raw.raft.raft_log.applied;
+        self.raw.mut_store().entries.evict_through(applied);
         self.compact_if_due()?;
         Ok(())
     }
@@ -426,94 +408,6 @@ impl RaftNode {
         self.store.apply(index, Vec::new());
         Ok(())
     }
-
-    fn compact_if_due(&mut self) -> Result<(), LogError> {
-        if std::mem::take(&mut self.joined) {
-            return self.compact(self.kept_entries());
-        }
-        if let Some(made) = &self.compacting {
-            let snapshot = match made.try_recv() {
-                Err(TryRecvError::Empty) => return Ok(()),
-                outcome => outcome.ok(),
-            };
-            self.compacting = None;
-            return snapshot.map_or(Ok(()), |snapshot| self.store_snapshot(&snapshot, self.kept_entries()));
-        }
-        let applied = self.raw.raft.raft_log.applied;
-        let log = self.raw.store();
-        let since = applied.saturating_sub(log.snapshot.index.max(log.base.index));
-        if let Some(simulated) = &self.simulated {
-            return if since >= simulated.snapshot_interval {
-                self.compact(SIMULATION_RETAINED_ENTRIES)
-            } else {
-                Ok(())
-            };
-        }
-        let wanted = self.store.view(|tables| tables.cluster().and_then(|cluster| cluster.spec.snapshot_interval));
-        let is_much = since >= wanted.unwrap_or(SNAPSHOT_INTERVAL) || log.entry_bytes >= COMPACT_BYTES;
-        if since == 0 || !is_much || log.entry_bytes < 2 * log.snapshot_bytes {
-            return Ok(());
-        }
-        let Some(mut snapshot) = self.describe_snapshot() else { return Ok(()) };
-        // Large tables take seconds to encode, and this manager would seem unreachable to the others meanwhile.
-        let tables = self.store.view(Tables::clone);
-        let (done, made) = channel();
-        let write_down = move || {
-            snapshot.set_data(encode_snapshot(&tables, applied).into());
-            // The log may have been closed in the meantime.
-            let _ = done.send(snapshot);
-        };
-        match std::thread::Builder::new().name("raft-snapshot".into()).spawn(write_down) {
-            Ok(_) => self.compacting = Some(made),
-            Err(error) => tracing::warn!(%error, "cannot compact the cluster's log now"),
-        }
-        Ok(())
-    }
-
-    /// Returns how many entries are kept after a snapshot.
-    fn kept_entries(&self) -> u64 {
-        let wanted = |tables: &Tables| tables.cluster().and_then(|cluster| cluster.spec.entries_for_slow_followers);
-        self.store.view(wanted).unwrap_or(ENTRIES_FOR_SLOW_FOLLOWERS)
-    }
-
-    /// Takes a snapshot immediately, and deletes all but the last `keep` entries before it.
-    fn compact(&mut self, keep: u64) -> Result<(), LogError> {
-        self.compacting = None;
-        let Some(mut snapshot) = self.describe_snapshot() else { return Ok(()) };
-        let index = snapshot.get_metadata().index;
-        snapshot.set_data(self.store.view(|tables| encode_snapshot(tables, index)).into());
-        self.store_snapshot(&snapshot, keep)
-    }
-
-    /// Returns a snapshot of what is applied, still without its data; `None` when the log no longer has that entry, or
-    /// when the membership is ahead of the tables.
-    fn describe_snapshot(&self) -> Option<Snapshot> {
-        let applied = self.raw.raft.raft_log.applied;
-        let log = self.raw.store();
-        if applied < log.conf_index {
-            return None;
-        }
-        let mut snapshot = Snapshot::default();
-        let metadata = snapshot.mut_metadata();
-        metadata.term = log.term_at(applied).ok()?;
-        metadata.index = applied;
-        metadata.set_conf_state(log.conf.clone());
-        Some(snapshot)
-    }
-
-    /// Writes a snapshot to the log, and deletes all but the last `keep` entries before it.
-    fn store_snapshot(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), LogError> {
-        let (index, bytes) = (snapshot.get_metadata().index, snapshot.get_data().len());
-        let log = self.raw.store();
-        if index <= log.snapshot.index {
-            // A snapshot from the leader arrived in the meantime.
-            return Ok(());
-        }
-        let keep_index = index.saturating_sub(keep).max(log.base.index);
-        let Ok(keep_term) = log.term_at(keep_index) else { return Ok(()) };
-        tracing::debug!(index, bytes, "compacted the cluster's log");
-        self.raw.mut_store().compact(snapshot, LogPosition { index: keep_index, term: keep_term })
-    }
 }
 
 /// Initializes an empty log from saved tables, as the log of a single-manager cluster.
@@ -539,11 +433,11 @@ fn force_alone(log: &mut RaftDiskLog, store: &Store) -> Result<(), RaftStartErro
     }
     replay(log, store)?;
     let mut snapshot = Snapshot::default();
-    snapshot.set_data(store.view(|tables| encode_snapshot(tables, last)).into());
     let metadata = snapshot.mut_metadata();
     metadata.index = last;
     metadata.term = log.term_at(last).map_err(RaftStartError::Raft)?;
     metadata.set_conf_state(ConfState::from((vec![log.identity.id], vec![])));
+    let snapshot = store.view(|tables| with_tables(snapshot, tables)).map_err(LogError::File)?;
     let hard = HardState { term: log.hard.term, commit: last, ..HardState::default() };
     log.write(&LogWriteBatch { hard: Some(&hard), snapshot: Some(&snapshot), ..LogWriteBatch::default() })?;
     tracing::warn!(index = last, "this manager is now a single-manager cluster");

@@ -323,7 +323,9 @@ impl RaftDriver {
     /// Waits for the next request or tick. A single node needs no clock: it sleeps until there is a request.
     fn wait(&self, requests: &Receiver<RaftRequest>, next_tick: Instant) -> Result<RaftRequest, RecvTimeoutError> {
         match &self.node {
-            Some(node) if node.is_sole_voter() => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            Some(node) if node.is_sole_voter() && !node.is_compacting() => {
+                requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
+            }
             Some(_) => requests.recv_timeout(next_tick.saturating_duration_since(Instant::now())),
             // No further requests may arrive, because a leader's control loops stop when its log fails.
             None => requests.recv_timeout(LOG_REOPEN_DELAY),

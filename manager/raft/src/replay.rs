@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use hoist_store::{Store, decode_changes};
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::EntryType;
 
 use crate::{LogBootstrap, RaftDiskLog, RaftStartError};
 
 /// Applies all entries that the store lacks, committed or not.
 pub(crate) fn replay(log: &RaftDiskLog, store: &Store) -> Result<(), RaftStartError> {
-    let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect();
-    for entry in entries {
+    let first = store.index().max(log.base.index) + 1;
+    for entry in log.read_entries(first..log.last() + 1, raft::NO_LIMIT)? {
         let is_write = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
         let changes = if is_write { decode_changes(&entry.data, store.supported_protocol())? } else { Vec::new() };
         store.apply(entry.index, changes);

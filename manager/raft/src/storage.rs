@@ -9,12 +9,7 @@ use crate::RaftDiskLog;
 
 impl RaftDiskLog {
     pub(crate) fn last(&self) -> u64 {
-        self.base.index + self.entries.len() as u64
-    }
-
-    fn at(&self, index: u64) -> Option<&Entry> {
-        let offset = index.checked_sub(self.base.index + 1)?;
-        self.entries.get(usize::try_from(offset).ok()?)
+        self.entries.last_index()
     }
 
     pub(crate) fn term_at(&self, index: u64) -> raft::Result<u64> {
@@ -24,7 +19,7 @@ impl RaftDiskLog {
         if index < self.base.index {
             return Err(StorageError::Compacted.into());
         }
-        self.at(index).map(|entry| entry.term).ok_or_else(|| StorageError::Unavailable.into())
+        self.entries.term(index).ok_or_else(|| StorageError::Unavailable.into())
     }
 }
 
@@ -46,9 +41,12 @@ impl Storage for RaftDiskLog {
         if high > self.last() + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        let mut entries: Vec<Entry> = (low..high).filter_map(|index| self.at(index).cloned()).collect();
-        raft::util::limit_size(&mut entries, max_size.into());
-        Ok(entries)
+
+        // Only entries for a follower come from the disk. Raft asks for them again with the next heartbeat.
+        self.read_entries(low..high, max_size.into().unwrap_or(raft::NO_LIMIT)).map_err(|error| {
+            tracing::error!("cannot read entries for another manager: {}", hoist_toolbox::chain(&error));
+            StorageError::LogTemporarilyUnavailable.into()
+        })
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use raft::eraftpb::{ConfState, Entry, HardState};
+use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
 use super::{LogPosition, LogWriteBatch, RaftDiskLog};
 use crate::{LogBootstrap, LogError, SimulatedDisk};
@@ -10,6 +10,70 @@ fn entry(index: u64, term: u64, data: &[u8]) -> Entry {
 
 fn hard(term: u64, commit: u64) -> HardState {
     HardState { term, commit, ..HardState::default() }
+}
+
+fn all_entries(log: &RaftDiskLog) -> Vec<Entry> {
+    log.read_entries(log.base.index + 1..log.last() + 1, raft::NO_LIMIT).unwrap()
+}
+
+fn append(log: &mut RaftDiskLog, entries: &[Entry]) {
+    let last = entries.last().unwrap();
+    log.write(&LogWriteBatch { entries, hard: Some(&hard(last.term, last.index)), ..LogWriteBatch::default() })
+        .unwrap();
+}
+
+fn snapshot_at(index: u64, term: u64, bytes: usize) -> Snapshot {
+    let mut snapshot = Snapshot::default();
+    snapshot.set_data(vec![7; bytes].into());
+    snapshot.mut_metadata().index = index;
+    snapshot.mut_metadata().term = term;
+    snapshot
+}
+
+#[test]
+fn evicted_entries_and_their_terms_are_still_read() {
+    let mut log = RaftDiskLog::on(&SimulatedDisk::default(), LogBootstrap::Alone).unwrap();
+    let mut written: Vec<_> = (1..=100).map(|n| entry(n, n / 30 + 1, &[n as u8; 100])).collect();
+    append(&mut log, &written);
+
+    log.entries.evict_through(80);
+    assert_eq!(log.entries.count_before(u64::MAX), 20);
+    assert_eq!(all_entries(&log), written);
+    assert_eq!(log.read_entries(79..101, 350).unwrap(), written[78..81]);
+    assert_eq!(log.read_entries(5..101, 0).unwrap(), written[4..5]);
+
+    // A new leader replaces the entries of one term and a part of another.
+    written.truncate(84);
+    written.push(entry(85, 9, b"new"));
+    append(&mut log, &written[84..]);
+    log.entries.evict_through(85);
+    assert_eq!(log.entries.count_before(u64::MAX), 0);
+
+    log.compact(&snapshot_at(84, 3, 10), LogPosition { index: 40, term: 2 }).unwrap();
+    assert_eq!(all_entries(&log), written[40..]);
+    for entry in &written[39..] {
+        assert_eq!(log.term_at(entry.index).unwrap(), entry.term);
+    }
+    assert!(log.term_at(86).is_err());
+    assert_eq!(log.entry_bytes, log.seal.seal("", &super::encode(&written[84])).len());
+}
+
+#[test]
+fn a_write_costs_the_same_beside_a_large_snapshot() {
+    let bytes_for_100_writes = |snapshot_bytes| {
+        let disk = SimulatedDisk::default();
+        let mut log = RaftDiskLog::on(&disk, LogBootstrap::Alone).unwrap();
+        append(&mut log, &[entry(1, 1, b"")]);
+        log.compact(&snapshot_at(1, 1, snapshot_bytes), LogPosition { index: 1, term: 1 }).unwrap();
+
+        let before = disk.transferred_bytes();
+        (2..102).for_each(|n| append(&mut log, &[entry(n, 1, &[0; 1000])]));
+        disk.transferred_bytes() - before
+    };
+
+    let small = bytes_for_100_writes(10_000);
+    let large = bytes_for_100_writes(2_000_000);
+    assert!(large < small + small / 4, "{small} and {large} bytes");
 }
 
 #[test]
@@ -28,7 +92,7 @@ fn written_entries_survive_reopening() {
         .unwrap();
     drop(log);
     let log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
-    let data: Vec<_> = log.entries.iter().map(|e| (e.index, e.term, e.data.to_vec())).collect();
+    let data: Vec<_> = all_entries(&log).iter().map(|e| (e.index, e.term, e.data.to_vec())).collect();
     assert_eq!(data, [(1, 1, b"a".to_vec()), (2, 2, b"c".to_vec())]);
     assert_eq!((log.hard.term, log.hard.commit), (2, 2));
 }
@@ -46,7 +110,7 @@ fn compacted_log_starts_at_the_compaction_point() {
     log.compact(&snapshot, LogPosition { index: 6, term: 1 }).unwrap();
     drop(log);
     let log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
-    assert_eq!(log.entries.iter().map(|e| e.index).collect::<Vec<_>>(), [7, 8, 9, 10]);
+    assert_eq!(all_entries(&log).iter().map(|e| e.index).collect::<Vec<_>>(), [7, 8, 9, 10]);
     assert_eq!(log.term_at(6).unwrap(), 1);
     assert!(log.term_at(5).is_err());
     assert_eq!(log.read_snapshot().unwrap().get_data(), b"tables");
@@ -105,7 +169,7 @@ fn log_corruption_is_detected_and_reported() {
             fs_err::write(copy.path().join("log.redb"), &bytes).unwrap();
             match std::panic::catch_unwind(|| RaftDiskLog::open(copy.path(), LogBootstrap::Alone)) {
                 Ok(Ok(log)) => {
-                    for (offset, e) in log.entries.iter().enumerate() {
+                    for (offset, e) in all_entries(&log).iter().enumerate() {
                         assert_eq!(e.index, offset as u64 + 1);
                         assert_eq!(e.data.to_vec(), vec![e.index as u8; 600], "entry {} after damage at {at}", e.index);
                     }
@@ -176,8 +240,8 @@ proptest! {
         let broken = disk.after_power_cut(&mut chance.iter().copied().cycle());
         drop(txn);
         let again = RaftDiskLog::on(&broken, LogBootstrap::Alone).unwrap();
-        prop_assert_eq!(again.entries.len() as u64, before);
-        for e in &again.entries {
+        prop_assert_eq!(again.last(), before);
+        for e in &all_entries(&again) {
             prop_assert_eq!(e.data.to_vec(), vec![e.index as u8; size]);
         }
     }
