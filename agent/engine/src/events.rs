@@ -10,8 +10,8 @@ use tokio::sync::broadcast;
 
 /// The number of past events kept for subscribers that use `since`.
 const EVENT_HISTORY_LEN: usize = 1024;
-/// The usual size of the event history's text in bytes.
-const EVENT_HISTORY_BYTES: usize = 256 << 10;
+/// The number of past events that are compressed together.
+const EVENTS_PER_BLOCK: usize = 64;
 
 /// An event about a container, image, network, volume or the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,48 +51,54 @@ struct EventBusInner {
     sender: broadcast::Sender<Arc<Event>>,
 }
 
-/// The event history, stored in two allocations. As [`Event`]s, it would consist of tens of thousands of short strings,
-/// scattered over the memory that a large deployment has used, so that none of it could be returned to the system.
+/// The event history, in a few compressed blocks. Each event repeats its container's labels. As [`Event`]s, they would be
+/// tens of thousands of short strings, scattered over the memory that a large deployment has used, so that none of it
+/// could be returned to the system.
 #[derive(Default)]
 struct EventHistory {
+    /// The events of `blocks`, followed by those of `newest`.
     events: VecDeque<EventHistoryEntry>,
-    /// For each event its action, and the actor's id and attributes, as JSON.
-    text: VecDeque<u8>,
+    /// Earlier values of `newest`, compressed.
+    blocks: VecDeque<Box<[u8]>>,
+    /// For each event a line with its action, and the actor's id and attributes, as JSON.
+    newest: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
 struct EventHistoryEntry {
     kind: &'static str,
     time: Timestamp,
-    /// The length of the event's part of the history text.
-    length: usize,
 }
 
 impl EventHistory {
     fn push(&mut self, event: &Event) {
-        if self.events.len() == EVENT_HISTORY_LEN
-            && let Some(first) = self.events.pop_front()
-        {
-            self.text.drain(..first.length);
-            if self.text.capacity() / 4 > self.text.len().max(EVENT_HISTORY_BYTES) {
-                self.text.shrink_to_fit();
-            }
+        let text = (&event.action, &event.actor.id, &event.actor.attributes);
+        serde_json::to_writer(&mut self.newest, &text).expect("strings always serialize as JSON");
+        self.newest.push(b'\n');
+        self.events.push_back(EventHistoryEntry { kind: event.kind, time: event.time });
+
+        if self.events.len().is_multiple_of(EVENTS_PER_BLOCK) {
+            let lines = std::mem::take(&mut self.newest);
+            self.blocks.push_back(lz4_flex::block::compress_prepend_size(&lines).as_slice().into());
         }
-        let text = serde_json::to_vec(&(&event.action, &event.actor.id, &event.actor.attributes));
-        let text = text.expect("strings always serialize as JSON");
-        self.events.push_back(EventHistoryEntry { kind: event.kind, time: event.time, length: text.len() });
-        self.text.extend(text);
+
+        if self.events.len() == EVENT_HISTORY_LEN + EVENTS_PER_BLOCK {
+            self.blocks.pop_front();
+            self.events.drain(..EVENTS_PER_BLOCK);
+        }
     }
 
     /// Returns the events since a time, the oldest first.
-    fn since(&mut self, since: Timestamp) -> VecDeque<Arc<Event>> {
-        let mut text: &[u8] = self.text.make_contiguous();
+    fn since(&self, since: Timestamp) -> VecDeque<Arc<Event>> {
+        let unpack = |block| lz4_flex::block::decompress_size_prepended(block).expect("the block was compressed here");
+        let texts: Vec<Vec<u8>> = self.blocks.iter().map(|block| unpack(block)).collect();
+        let lines = texts.iter().chain([&self.newest]).flat_map(|text| text.split_inclusive(|byte| *byte == b'\n'));
+        let surplus = self.events.len().saturating_sub(EVENT_HISTORY_LEN);
+
         let mut found = VecDeque::new();
-        for &EventHistoryEntry { kind, time, length } in &self.events {
-            let (own, rest) = text.split_at(length);
-            text = rest;
+        for (&EventHistoryEntry { kind, time }, line) in self.events.iter().zip(lines).skip(surplus) {
             if time >= since
-                && let Ok((action, id, attributes)) = json::from_slice(own)
+                && let Ok((action, id, attributes)) = json::from_slice(line)
             {
                 found.push_back(Arc::new(Event { kind, action, actor: EventActor { id, attributes }, time }));
             }
@@ -131,7 +137,7 @@ impl EventBus {
 
     /// Subscribes to the events since a time (as far as they are kept), and to all new ones. `None` starts now.
     pub fn subscribe(&self, since: Option<Timestamp>) -> EventSubscription {
-        let mut past = self.inner.past.lock().unwrap_or_else(PoisonError::into_inner);
+        let past = self.inner.past.lock().unwrap_or_else(PoisonError::into_inner);
         let replay = since.map(|since| past.since(since)).unwrap_or_default();
         EventSubscription { replay, receiver: self.inner.sender.subscribe() }
     }
@@ -172,12 +178,14 @@ mod tests {
         let event = |number: usize, text: usize| Event {
             kind: "container",
             action: "start".into(),
-            actor: EventActor { id: number.to_string(), attributes: [("label".to_owned(), "x".repeat(text))].into() },
+            actor: EventActor { id: number.to_string(), attributes: [("label".to_owned(), "\n".repeat(text))].into() },
             time: at(number),
         };
         let mut past = EventHistory::default();
         (0..EVENT_HISTORY_LEN).for_each(|number| past.push(&event(number, 4096)));
-        let most = past.text.capacity();
+        let bytes = past.blocks.iter().map(|block| block.len()).sum::<usize>() + past.newest.capacity();
+        assert!(bytes < EVENT_HISTORY_LEN * 100, "{bytes}");
+
         (EVENT_HISTORY_LEN..2 * EVENT_HISTORY_LEN + 7).for_each(|number| past.push(&event(number, number % 3)));
         let found = past.since(at(0));
         assert_eq!(found.len(), EVENT_HISTORY_LEN);
@@ -186,6 +194,6 @@ mod tests {
             (&event(EVENT_HISTORY_LEN + 7, (EVENT_HISTORY_LEN + 7) % 3), &event(2 * EVENT_HISTORY_LEN + 6, 2))
         );
         assert_eq!(past.since(at(2 * EVENT_HISTORY_LEN + 5)).len(), 2);
-        assert!(past.text.capacity() < most / 2, "{most} -> {}", past.text.capacity());
+        assert_eq!(past.blocks.len(), EVENT_HISTORY_LEN / EVENTS_PER_BLOCK);
     }
 }
