@@ -17,6 +17,7 @@ mod dispatchers;
 mod engine;
 mod held_names;
 mod identity;
+mod kept;
 mod leaving;
 mod machine;
 mod overlay;

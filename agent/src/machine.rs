@@ -58,6 +58,17 @@ pub trait Machine: Containers {
     /// Called with all assignments. If the saved ones were lost, nothing else would stop the tasks that only they had.
     async fn stop_forgotten_tasks(&self) {}
 
+    /// Forgets what was noted about a container for its task, which is archived.
+    fn release(&self, container: &str) {
+        let _ = container;
+    }
+
+    /// Removes the container of an archived task.
+    async fn remove_kept(&self, container: &str) -> Result<(), String> {
+        let _ = container;
+        Ok(())
+    }
+
     /// Saves the assignments, for the next agent on this machine.
     async fn save(&self, assignments: Vec<u8>) -> io::Result<()>;
 

@@ -49,6 +49,8 @@ pub(crate) struct SavedAssignments {
     pub(crate) tasks: BTreeMap<TaskId, Task>,
     /// Tasks that are no longer assigned, but whose containers may still run.
     pub(crate) leaving: BTreeMap<TaskId, Task>,
+    /// The ids of the containers of finished jobs, by their archived tasks.
+    pub(crate) kept: BTreeMap<TaskId, String>,
     pub(crate) networks: BTreeMap<NetworkId, ClusterNetwork>,
     pub(crate) volumes: BTreeMap<VolumeId, ClusterVolume>,
     pub(crate) overlays: OverlayMembership,

@@ -14,7 +14,7 @@ use hoist_proto::{
     clock::SharedClock,
     id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId, VolumeId},
     protocol::Protocol,
-    spec::{ClusterNetwork, ClusterVolume, Config, Secret, Task, TaskState, TaskStatus},
+    spec::{ClusterNetwork, ClusterVolume, Config, KeptContainer, Secret, Task, TaskState, TaskStatus},
     wire::{
         AssignmentChange,
         assignment_change::{Action, Item},
@@ -77,12 +77,18 @@ pub(crate) struct WorkerInner {
 
 /// The loops of the assigned tasks.
 #[derive(Default)]
-struct TaskLoops {
-    running: HashMap<TaskId, TaskLoopHandle>,
+pub(crate) struct TaskLoops {
+    pub(crate) running: HashMap<TaskId, TaskLoopHandle>,
     /// The assigned tasks, sorted by their container's name; the latest is last.
     by_name: BTreeSet<TaskNameKey>,
     /// Under this lock, so that a new task also sees the names that the rest of its batch of assignments holds.
     held_names: HeldNames,
+}
+
+impl TaskLoops {
+    pub(crate) fn forget_name(&mut self, task: &Task) {
+        self.by_name.remove(&by_name(task));
+    }
 }
 
 /// The service, the container's name, the time of creation in nanoseconds, and the task.
@@ -92,12 +98,12 @@ fn by_name(task: &Task) -> TaskNameKey {
     (task.service.clone(), task.name.clone(), task.meta.created.as_nanosecond(), task.id.clone())
 }
 
-struct TaskLoopHandle {
+pub(crate) struct TaskLoopHandle {
     task: watch::Sender<Task>,
     /// Cancelled when the task is no longer assigned.
-    forget: CancellationToken,
+    pub(crate) forget: CancellationToken,
     /// Set before `forget` is cancelled if the container must stay.
-    left_alone: Arc<AtomicBool>,
+    pub(crate) left_alone: Arc<AtomicBool>,
     ended: JoinHandle<()>,
 }
 
@@ -247,6 +253,7 @@ impl Worker {
                 }
                 self.inner.reports.forget(id);
             }
+            assigned.kept.clear();
             assigned.networks.clear();
             assigned.volumes.clear();
             assigned.overlays.forget_all();
@@ -336,6 +343,11 @@ impl Worker {
                     self.take_task(tasks, known, task);
                 }
             }
+            Item::KeptContainer(json) => {
+                let kept: KeptContainer = json::from_slice(&json)?;
+                seen.tasks.insert(kept.task.clone());
+                self.keep(tasks, &mut known.assigned, kept);
+            }
             Item::Network(json) => {
                 let network: ClusterNetwork = json::from_slice(&json)?;
                 if remove {
@@ -405,6 +417,8 @@ impl Worker {
                 tasks.running.insert(task.id.clone(), running);
             }
         }
+        records.assigned.kept.remove(&task.id);
+
         let name = by_name(&task);
         let before = records.assigned.tasks.insert(task.id.clone(), task);
         if let Some(before) = before.map(|task| by_name(&task)).filter(|before| *before != name) {
@@ -415,7 +429,7 @@ impl Worker {
 
     fn forget(&self, tasks: &mut TaskLoops, known: &mut NodeRecordsState, id: &TaskId) {
         if let Some(task) = known.assigned.tasks.remove(id) {
-            tasks.by_name.remove(&by_name(&task));
+            tasks.forget_name(&task);
             self.note_leaving(&mut known.assigned, task);
         }
         if let Some(running) = tasks.running.remove(id) {
@@ -437,6 +451,8 @@ impl Worker {
         for id in unseen.cloned().collect::<Vec<TaskId>>() {
             self.forget(tasks, known, &id);
         }
+        self.remove_unseen_containers(&known.assigned, &seen.tasks);
+
         known.secrets.retain(|id, _| seen.secrets.contains(id));
         known.configs.retain(|id, _| seen.configs.contains(id));
         let assigned = &mut known.assigned;

@@ -1,10 +1,13 @@
 //! The logs of the containers of a project, a service or a job in one list, which then grows through [`crate::live`].
 
-use std::{cmp::Reverse, collections::HashSet, time::Duration};
+use std::{cmp::Reverse, collections::HashSet, sync::Arc, time::Duration};
 
 use askama::Template;
 use futures_util::future::join_all;
-use hoist_proto::{clock::Timestamp, label, spec::Task};
+use hoist_proto::{
+    clock::Timestamp,
+    spec::{QueueCaller, Task},
+};
 
 use crate::{
     app::DashboardApp,
@@ -40,13 +43,12 @@ pub fn sources(app: &DashboardApp, what: &str) -> Vec<LogSource> {
             run: None,
         }));
     };
-    let belongs = |task: &Task| match kind {
-        "project" => task.project.as_deref() == Some(name),
-        "job" => task.spec.container.labels.get(label::JOB).is_some_and(|job| job == name),
-        _ => task.service.as_str() == name,
+    let Some(control) = app.state.member.control() else { return Vec::new() };
+    let mut tasks: Vec<Arc<Task>> = match kind {
+        "project" => control.tasks().into_iter().filter(|task| task.project.as_deref() == Some(name)).collect(),
+        "job" => control.job_tasks(&QueueCaller::default(), name).into_iter().flatten().map(Arc::new).collect(),
+        _ => name.parse().map(|service| control.tasks_of(&service)).unwrap_or_default(),
     };
-    let mut tasks = app.state.member.control().map(|control| control.tasks()).unwrap_or_default();
-    tasks.retain(|task| belongs(task));
     tasks.sort_by_key(|task| (task.status.state.is_final(), Reverse(task.meta.created)));
     let (mut seen, is_alone) = (HashSet::new(), kind == "job" && tasks.len() == 1);
     let all = tasks.iter().filter_map(|task| {

@@ -109,7 +109,7 @@ impl ClusterBackup {
             begin_generation(tx, &node, self.cluster.generation())
         };
         self.store.update(change).await.map_err(ControlError::from)?;
-        Ok(self.store.view(|tables| encode_snapshot(tables, self.index + 1)))
+        Ok(self.store.view(|tables| encode_snapshot(tables, self.index + 1)).map_err(StoreError::from)?)
     }
 }
 
@@ -135,6 +135,7 @@ impl ControlApi {
         self.cluster()?.pki.ok_or_else(|| ControlError::Precondition("this node is not part of a swarm".into()))?;
         let store = self.inner.store.clone();
         let (tables, index) = store.view_at(|tables, index| (tables.clone(), index));
-        Ok(hoist_toolbox::blocking(move || key.lock(SNAPSHOT_SEAL_CONTEXT, &encode_snapshot(&tables, index))).await)
+        let seal = move || encode_snapshot(&tables, index).map(|bytes| key.lock(SNAPSHOT_SEAL_CONTEXT, &bytes));
+        Ok(hoist_toolbox::blocking(seal).await.map_err(StoreError::from)?)
     }
 }

@@ -38,6 +38,11 @@ fn log(store: &Store, event: &RecordEvent) {
 
 fn log_task(store: &Store, before: Option<&Task>, task: &Task) {
     let Task { id, name, status, .. } = task;
+    // An archived task comes back to be removed, long after its end was logged.
+    if before.is_none() && status.state.is_final() {
+        return;
+    }
+
     let was = before.map_or(TaskState::New, |before| before.status.state);
     let is_new_reason = before.and_then(|before| before.status.error.as_ref()) != status.error.as_ref();
     let node = || names_of(store, task.node.as_slice());

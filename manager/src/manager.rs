@@ -108,6 +108,11 @@ impl Manager {
     #[hoist_toolbox::boxed]
     pub async fn start(config: ManagerConfig) -> Result<Self, ManagerError> {
         let store = Store::with_protocol(config.clock.clone(), config.protocol);
+        // The log's own directory may not exist yet.
+        if let Err(error) = store.shelve_in(config.dir.parent().unwrap_or(&config.dir)) {
+            tracing::warn!(%error, "cannot create the file for finished jobs, so they stay in memory");
+        }
+
         let cancel = CancellationToken::new();
         let (begin, callers) = match &config.cluster {
             Some(membership) => (membership.begin, CallerPolicy::Certified),
@@ -328,6 +333,7 @@ impl LeaderLoopContext {
         ));
         let attendance = queue::abandoned::run(store.clone(), self.attendance.clone(), token.clone());
         loops.spawn(named("attendance loop", attendance));
+        loops.spawn(named("archiver", queue::archiver::run(store.clone(), token.clone())));
         loops.spawn(named("revisions' loop", revisions::run(store.clone(), token.clone())));
         loops.spawn(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));
         loops.spawn(named("protocol version loop", protocol_version::run(store.clone(), token.clone())));

@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(21);
+    pub const NEWEST: Self = Self(22);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -78,6 +78,9 @@ impl Protocol {
     /// The first version with access rules, tokens and the cluster's own registry. Nodes with an older version neither run
     /// the tasks of confined users nor keep pushed images.
     pub const ACCESS: Self = Self(21);
+    /// The first version in which the services and tasks of finished jobs are archived. Those on nodes with an older version
+    /// are not.
+    pub const ARCHIVED_JOBS: Self = Self(22);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -136,7 +139,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 21"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 22"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

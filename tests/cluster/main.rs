@@ -5,6 +5,7 @@
 mod support;
 
 mod access;
+mod archived_jobs;
 mod automatic_updates;
 mod backups;
 mod data;

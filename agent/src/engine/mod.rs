@@ -60,7 +60,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_engine::{Engine, EventSubscription, node_health};
+use hoist_engine::{ContainerRemoveOptions, Engine, ErrorKind, EventSubscription, node_health};
 use hoist_proto::{
     id::{NodeId, ServiceId},
     label::TASK,
@@ -71,7 +71,7 @@ use hoist_proto::{
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 use hoist_toolbox::blocking;
-use hoist_toolbox::{damage, supervise};
+use hoist_toolbox::{chain, damage, supervise};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -328,6 +328,18 @@ impl Machine for EngineMachine {
     async fn stop_forgotten_tasks(&self) {
         if self.inner.has_lost_assignments.swap(false, Ordering::Relaxed) {
             self.stop_unassigned().await;
+        }
+    }
+
+    fn release(&self, container: &str) {
+        self.inner.usage.forget(container);
+        self.inner.watched.lock().unwrap_or_else(PoisonError::into_inner).remove(container);
+    }
+
+    async fn remove_kept(&self, container: &str) -> Result<(), String> {
+        match self.inner.engine.remove(container, ContainerRemoveOptions { force: true, volumes: false }).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(chain(&error)),
+            _ => Ok(()),
         }
     }
 

@@ -41,7 +41,7 @@ pub(crate) struct TaskDriver {
     pub(super) signalled: Option<u8>,
     pub(super) owes_epilog: bool,
     pub(super) waits_for_writer_since: Option<tokio::time::Instant>,
-    /// Set when the node has moved to another cluster, in which case the container is left untouched.
+    /// Set when the node has moved to another cluster, or the task is archived. The container is then left untouched.
     pub(super) left_alone: Arc<AtomicBool>,
 }
 
@@ -81,7 +81,7 @@ impl TaskDriver {
 
     /// Runs until the task is no longer assigned to the node.
     ///
-    /// The steps are boxed, so that their memory is freed while the task waits, as a finished job does for days.
+    /// The steps are boxed, so that their memory is freed while the task waits.
     pub(crate) async fn run(mut self, forget: CancellationToken) {
         Box::pin(self.reattach()).await;
         let id = self.desired.borrow().id.clone();

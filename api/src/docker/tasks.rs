@@ -14,7 +14,10 @@ use hoist_proto::{
 
 use crate::{
     ApiState,
-    docker::swarm,
+    docker::{
+        services::list::{ServiceRecords, all_records},
+        swarm,
+    },
     dto::task as dto,
     error::ApiError,
     params::{QueryFilters, QueryParams},
@@ -34,19 +37,20 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
         )));
     }
     let up_to_date = filters.flag("_up-to-date")?;
-    let services: Vec<ServiceId> = filters
-        .get("service")
-        .iter()
-        .map(|name| control.service(name).map(|service| service.id.clone()))
-        .collect::<Result<_, _>>()?;
+    let services = filters.get("service").iter().map(|name| control.service(name)).collect::<Result<Vec<_>, _>>()?;
     let nodes = filters.get("node").iter().map(|name| control.node_id(name)).collect::<Result<Vec<_>, _>>()?;
-    let all = if services.is_empty() {
-        control.tasks()
+
+    let only_running = filters.get("desired-state") == ["running"];
+    let ServiceRecords { services, tasks: all } = if !services.is_empty() {
+        ServiceRecords { tasks: services.iter().flat_map(|service| control.tasks_of(&service.id)).collect(), services }
+    } else if only_running {
+        ServiceRecords { services: control.services(), tasks: control.tasks() }
     } else {
-        services.iter().flat_map(|service| control.tasks_of(service)).collect()
+        all_records(&control).await?
     };
+
     let known: BTreeMap<ServiceId, Arc<Service>> =
-        control.services().into_iter().map(|service| (service.id.clone(), service)).collect();
+        services.into_iter().map(|service| (service.id.clone(), service)).collect();
     let fits = |task: &Arc<Task>| {
         let service = known.get(&task.service);
         let current = service.is_some_and(|service| service.spec_hash == task.spec_hash);

@@ -33,6 +33,9 @@ pub async fn list(
     if params.flag("me") {
         jobs.retain(|job| job.user == caller.user);
     }
+
+    let complete = move || control.add_archived_input(&mut jobs).map(|()| jobs);
+    let jobs = hoist_toolbox::blocking(complete).await?;
     Ok(Json(jobs))
 }
 

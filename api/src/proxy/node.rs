@@ -12,7 +12,10 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use hoist_proto::{id::NodeId, spec::Task};
+use hoist_proto::{
+    id::{NodeId, TaskId},
+    spec::Task,
+};
 use hoist_toolbox::json;
 use serde_json::Value;
 
@@ -152,10 +155,20 @@ pub(crate) async fn remote_task(state: &ApiState, name: &str) -> Option<Arc<Task
     // The task may just have been created through another manager.
     state.member.caught_up().await;
     let (control, own) = (state.member.control()?, state.member.node());
+
+    let mut tasks = control.tasks();
+    if !tasks.iter().any(|task| task.status.container_id.as_deref() == Some(name)) {
+        let archived = control.archived_tasks(|task| {
+            task.container_id.as_ref().is_some_and(|container| is_named(&task.id, &task.name, container, name))
+        });
+        tasks.retain(|task| archived.iter().flatten().all(|other| other.id != task.id));
+        tasks.extend(archived.inspect_err(|error| tracing::error!(%error, "cannot find a container")).ok()?);
+    }
+
     let mut found = None;
-    for task in control.tasks() {
+    for task in tasks {
         let (Some(node), Some(container)) = (&task.node, &task.status.container_id) else { continue };
-        if own.as_ref() == Some(node) || !is_named(&task, container, name) {
+        if own.as_ref() == Some(node) || !is_named(&task.id, &task.name, container, name) {
             continue;
         }
         if task.id.as_str() == name || container == name {
@@ -170,7 +183,6 @@ pub(crate) async fn remote_task(state: &ApiState, name: &str) -> Option<Arc<Task
     found
 }
 
-fn is_named(task: &Task, container: &str, name: &str) -> bool {
-    let container_name = task.name.as_str();
-    name == container_name || (name.len() >= 4 && (task.id.as_str().starts_with(name) || container.starts_with(name)))
+fn is_named(task: &TaskId, container_name: &str, container: &str, name: &str) -> bool {
+    name == container_name || (name.len() >= 4 && (task.as_str().starts_with(name) || container.starts_with(name)))
 }

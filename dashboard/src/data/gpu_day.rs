@@ -48,7 +48,8 @@ pub fn holds(app: &DashboardApp) -> HashMap<GpuKey, Vec<GpuAllocation>> {
         .map(|job| (job.id.to_string(), (job.user.clone(), format!("job {} {}", job.label(), job.spec.name))))
         .collect();
     let mut all: HashMap<GpuKey, Vec<GpuAllocation>> = HashMap::new();
-    for task in control.tasks().iter().filter(|task| !task.devices.is_empty()) {
+    let archived = control.archived_tasks_with_devices(now - jiff::SignedDuration::from_secs_f64(SECONDS_PER_DAY));
+    for task in control.tasks().iter().chain(archived.iter().flatten()).filter(|task| !task.devices.is_empty()) {
         let Some((from, length)) = span(&task.status, task.meta.created, now) else { continue };
         let node = task.node.as_ref().and_then(|node| nodes.get(node)).cloned();
         let node = node.unwrap_or_else(|| app.state.facts().host_name.clone());

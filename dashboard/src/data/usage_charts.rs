@@ -215,6 +215,8 @@ pub async fn of_container(app: &DashboardApp, id: &str, query: &PageQuery) -> St
 
 fn node_of_task(app: &DashboardApp, container: &str) -> Option<Node> {
     let control = app.state.member.control()?;
-    let task = control.tasks().into_iter().find(|task| task.status.container_id.as_deref() == Some(container))?;
+    let is_it = |id: &Option<String>| id.as_deref() == Some(container);
+    let current = control.tasks().into_iter().find(|task| is_it(&task.status.container_id));
+    let task = current.or_else(|| control.archived_tasks(|task| is_it(&task.container_id)).ok()?.pop())?;
     control.node(task.node.as_ref()?.as_str()).ok()
 }

@@ -26,7 +26,7 @@ impl ControlApi {
     pub fn record_counts(&self) -> RecordCounts {
         self.inner.store.view(|tables| {
             let mut census = RecordCounts {
-                services: tables.services().len(),
+                services: tables.services().len() + tables.archived_attempts().len(),
                 networks: tables.networks().len(),
                 volumes: tables.volumes().iter().filter(|volume| !volume.noted).count(),
                 secrets: tables.secrets().len(),
@@ -36,6 +36,9 @@ impl ControlApi {
             tables.nodes().iter().for_each(|node| *census.nodes.entry(node.status.state).or_default() += 1);
             for task in tables.tasks().iter() {
                 *census.tasks.entry(displayed(tables, task).status.displayed_state()).or_default() += 1;
+            }
+            for task in tables.archived_attempts().iter().flat_map(|attempt| &attempt.tasks) {
+                *census.tasks.entry(task.state).or_default() += 1;
             }
             tables.jobs().iter().for_each(|job| *census.jobs.entry(job.status.state).or_default() += 1);
             census

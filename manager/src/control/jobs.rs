@@ -27,7 +27,7 @@ pub use code::SendAllowance;
 pub(super) use confine::{ALLOWED_ULIMITS, DEFAULT_CPU_SHARES, LOCAL_LOG_DRIVERS};
 pub(super) use rights::restrict;
 
-use super::{ControlApi, ControlError, query};
+use super::{ControlApi, ControlError, archived, query};
 use crate::{
     jobs::{
         JOB, JobRequestError, accept, can_see, check_rules, check_rules_are_supported, device_model, end,
@@ -74,7 +74,7 @@ impl ControlApi {
         self.inner.store.update(|tx| accept(tx, &caller, &request).map(drop)).await.map_err(ControlError::from)
     }
 
-    /// Returns the jobs that the caller may see, sorted by number.
+    /// Returns the jobs that the caller may see, sorted by number. Finished ones may lack [their input](Self::add_archived_input).
     pub fn jobs(&self, caller: &QueueCaller) -> Vec<Job> {
         self.inner.store.view(|tables| {
             let mut last = None;
@@ -87,22 +87,24 @@ impl ControlApi {
 
     /// Returns the jobs that match `name`: `12` (all jobs of an array), `12_3`, a job's name, or its id.
     pub fn jobs_named(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Job>, ControlError> {
-        self.inner.store.view(|tables| Ok(find(tables, caller, name)?.iter().map(|job| shown(tables, job)).collect()))
+        let all_shown = |tables: &Tables, jobs: Vec<Arc<Job>>| jobs.iter().map(|job| shown(tables, job)).collect();
+        let mut jobs: Vec<Job> =
+            self.inner.store.view(|tables| find(tables, caller, name).map(|jobs| all_shown(tables, jobs)))?;
+
+        self.add_archived_input(&mut jobs)?;
+        Ok(jobs)
     }
 
     /// Returns the tasks of these jobs' last attempts, by rank.
     pub fn job_tasks(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Task>, ControlError> {
-        self.inner.store.view(|tables| {
-            let services = find(tables, caller, name)?.into_iter().filter_map(|job| job.status.service.clone());
-            let mut tasks: Vec<Task> = Vec::new();
-            for service in services {
-                let mut of_job: Vec<_> =
-                    tables.tasks_of(&service).map(|task| query::without_credentials(task)).collect();
-                of_job.sort_by_key(|task| task.slot);
-                tasks.extend(of_job);
-            }
-            Ok(tasks)
-        })
+        let store = &self.inner.store;
+        let mut tasks = Vec::new();
+
+        for job in store.view(|tables| find(tables, caller, name))? {
+            let of_job = store.view(|tables| tasks_by_rank(tables, &job))?;
+            tasks.extend(of_job.iter().map(|task| query::without_credentials(task)));
+        }
+        Ok(tasks)
     }
 
     /// Returns whether a container, given by its full id, belongs to a job.
@@ -210,9 +212,8 @@ impl ControlApi {
             let Some(job) = find(tables, caller, name)?.into_iter().next() else {
                 return Err(ControlError::NoSuchJob(name.to_owned()));
             };
-            let tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
-            let first = tasks.min_by_key(|task| task.slot);
-            let container = first.and_then(|task| task.status.followable_container()).map(str::to_owned);
+            let tasks = tasks_by_rank(tables, &job)?;
+            let container = tasks.first().and_then(|task| task.status.followable_container()).map(str::to_owned);
             let status = shown(tables, &job).status;
             let now = self.inner.store.clock().now();
             let quick = status.state == JobState::Running
@@ -249,9 +250,10 @@ impl ControlApi {
                 let jobs = || ids.iter().filter_map(|id| tables.jobs().get(id));
                 // This runs after every commit. The jobs of an array start in order, so the last one usually decides.
                 let all = jobs().rev().all(|job| job.status.state.is_final());
-                all.then(|| jobs().map(|job| shown(tables, job)).collect())
+                all.then(|| jobs().map(|job| shown(tables, job)).collect::<Vec<_>>())
             });
-            if let Some(jobs) = ended {
+            if let Some(mut jobs) = ended {
+                self.add_archived_input(&mut jobs)?;
                 return Ok(jobs);
             }
             tokio::select! {
@@ -396,9 +398,26 @@ fn without_contents(spec: &JobSpec) -> JobSpec {
 
 /// Returns the job that a container belongs to, which is given by its full id.
 fn job_of<'a>(tables: &'a Tables, container: &str) -> Option<&'a Arc<Job>> {
-    let mut tasks = tables.tasks().iter();
-    let task = tasks.find(|task| task.status.container_id.as_deref() == Some(container))?;
-    tables.jobs().get(&task.spec.container.labels.get(JOB)?.parse().ok()?)
+    let is_it = |id: &Option<String>| id.as_deref() == Some(container);
+    if let Some(task) = tables.tasks().iter().find(|task| is_it(&task.status.container_id)) {
+        return tables.jobs().get(&task.spec.container.labels.get(JOB)?.parse().ok()?);
+    }
+
+    let mut attempts = tables.archived_attempts().iter();
+    let attempt = attempts.find(|attempt| attempt.tasks.iter().any(|task| is_it(&task.container_id)))?;
+    tables.jobs().get(&attempt.job)
+}
+
+/// Returns the tasks of a job's last attempt.
+fn tasks_by_rank(tables: &Tables, job: &Job) -> Result<Vec<Arc<Task>>, ControlError> {
+    let Some(service) = &job.status.service else { return Ok(Vec::new()) };
+
+    let mut tasks = match tables.archived_attempts().get(service) {
+        Some(attempt) => archived::read(attempt)?.tasks,
+        None => tables.tasks_of(service).cloned().collect(),
+    };
+    tasks.sort_by_key(|task| task.slot);
+    Ok(tasks)
 }
 
 /// Finds jobs as [`find`] does, and fails unless the caller owns them or is an admin.

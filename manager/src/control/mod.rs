@@ -7,6 +7,7 @@
 mod access;
 mod adoption;
 mod api;
+mod archived;
 mod automatic;
 mod backups;
 mod checkpoints;

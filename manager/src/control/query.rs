@@ -6,7 +6,7 @@ use std::{
 };
 
 use hoist_proto::{
-    id::NodeId,
+    id::{NodeId, TaskId},
     spec::{
         FileMount, HealthState, JobBatch, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task,
         TaskState,
@@ -81,14 +81,19 @@ impl ControlApi {
 
     /// Returns a task by its id or id prefix.
     pub fn task(&self, id: &str) -> Result<Task, ControlError> {
-        self.inner.store.view(|tables| {
-            let mut found = tables.tasks().iter().filter(|task| task.id.as_str().starts_with(id));
-            match (found.next(), found.next()) {
-                (Some(task), None) if !id.is_empty() => Ok(without_credentials(&displayed(tables, task))),
-                (Some(_), Some(_)) => Err(ControlError::Conflict(format!("several task ids begin with {id}"))),
-                _ => Err(ControlError::NoSuchTask(id.to_owned())),
-            }
-        })
+        let is_meant = |task: &TaskId| !id.is_empty() && task.as_str().starts_with(id);
+        let mut found: Vec<Arc<Task>> = self.inner.store.view(|tables| {
+            tables.tasks().iter().filter(|task| is_meant(&task.id)).map(|task| displayed(tables, task)).collect()
+        });
+        if found.is_empty() {
+            found = self.archived_tasks(|task| is_meant(&task.id))?;
+        }
+
+        match found.as_slice() {
+            [] => Err(ControlError::NoSuchTask(id.to_owned())),
+            [task] => Ok(without_credentials(task)),
+            _ => Err(ControlError::Conflict(format!("several task ids begin with {id}"))),
+        }
     }
 
     /// Streams every change of every task from now on.

@@ -16,10 +16,11 @@ use hoist_proto::{
 use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{RecordKind, StoreError, Tables, Tx};
 
-use super::{ControlApi, ControlError, devices, limits};
+use super::{ControlApi, ControlError, archived, devices, limits};
 use crate::{
     claims,
     hash::spec_hash,
+    jobs::archive,
     networks::mesh,
     placement::{self, AffinityResolver, rebalance},
     revisions, routes,
@@ -50,7 +51,7 @@ pub enum RegistryAuthFrom {
 }
 
 impl ControlApi {
-    /// Returns every service that is not being removed.
+    /// Returns every service that is neither being removed nor [archived](Self::archived_records).
     pub fn services(&self) -> Vec<Arc<Service>> {
         self.inner
             .store
@@ -69,17 +70,27 @@ impl ControlApi {
 
     /// Returns a service by its id, name or id prefix.
     pub fn service(&self, name: &str) -> Result<Arc<Service>, ControlError> {
-        self.inner.store.view(|tables| find(tables, name).cloned())
+        self.inner.store.view(|tables| match find(tables, name) {
+            Err(ControlError::NoSuchService(_)) => Ok(archived::read(archived::find(tables, name)?)?.service),
+            found => found.cloned(),
+        })
     }
 
-    /// Returns all tasks.
+    /// Returns all tasks that are not [archived](Self::archived_records).
     pub fn tasks(&self) -> Vec<Arc<Task>> {
         self.inner.store.view(|tables| tables.tasks().iter().map(|task| displayed(tables, task)).collect())
     }
 
     /// Returns the tasks of a service.
     pub fn tasks_of(&self, service: &ServiceId) -> Vec<Arc<Task>> {
-        self.inner.store.view(|tables| tables.tasks_of(service).map(|task| displayed(tables, task)).collect())
+        self.inner.store.view(|tables| {
+            let Some(attempt) = tables.archived_attempts().get(service) else {
+                return tables.tasks_of(service).map(|task| displayed(tables, task)).collect();
+            };
+
+            let records = archived::read(attempt).inspect_err(|error| tracing::error!(%error, "cannot list tasks"));
+            records.map(|records| records.tasks).unwrap_or_default()
+        })
     }
 
     /// Returns the id of a node, found by its id, host name or id prefix.
@@ -143,6 +154,7 @@ impl ControlApi {
         change: ServiceChange,
         auth: RegistryAuthFrom,
     ) -> Result<(), ControlError> {
+        let version = self.restore_for_update(id, version).await?;
         let image = if change == ServiceChange::Back { self.find_previous_images(id).await? } else { None };
         let plan = |tx: &Tx<'_>| {
             let there = tx.services().get(id).filter(|service| is_visible_to_clients(service));
@@ -179,19 +191,22 @@ impl ControlApi {
     /// Explains for each node whether it can take a task, and why the task prefers one node. `id` may also be
     /// `SERVICE.SLOT`, or the name or id of the task's container.
     pub fn explain(&self, id: &str) -> Result<TaskExplanation, ControlError> {
+        let is_container = |container: &Option<String>| {
+            id.len() >= SHORT_ID_LENGTH && container.as_ref().is_some_and(|container| container.starts_with(id))
+        };
         let is_named = |task: &Task| {
             task.name == id
                 || format!("{}.{}", task.service_name, task.slot) == id
-                || id.len() >= SHORT_ID_LENGTH
-                    && task.status.container_id.as_ref().is_some_and(|container| container.starts_with(id))
+                || is_container(&task.status.container_id)
         };
         let newest = self.inner.store.view(|tables| {
-            tables
-                .tasks()
-                .iter()
-                .filter(|task| is_named(task))
-                .max_by_key(|task| task.meta.created)
-                .map(|task| task.id.clone())
+            let newest = tables.tasks().iter().filter(|task| is_named(task)).max_by_key(|task| task.meta.created);
+
+            // A job's task is named `SERVICE.SLOT.ID`.
+            let has_name = |name: &str| name == id || name.rsplit_once('.').is_some_and(|(slot, _)| slot == id);
+            let archived = tables.archived_attempts().iter().flat_map(|attempt| &attempt.tasks);
+            let mut archived = archived.filter(|task| has_name(&task.name) || is_container(&task.container_id));
+            newest.map(|task| &task.id).or_else(|| Some(&archived.next()?.id)).cloned()
         });
         let task = self.task(newest.as_ref().map_or(id, |id| id.as_str()))?;
         let mut asked = task.clone();
@@ -231,6 +246,11 @@ impl ControlApi {
         self.inner
             .store
             .update(|tx| {
+                if let Err(ControlError::NoSuchService(_)) = find(tx, name) {
+                    let id = archived::find(tx, name)?.id.clone();
+                    archive::restore(tx, &id)?;
+                }
+
                 let service = find(tx, name)?.clone();
                 tx.modify::<Service>(&service.id, |service| retire(&mut service.spec, &service.id))?;
                 Ok(service)

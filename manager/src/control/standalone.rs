@@ -11,7 +11,7 @@ use hoist_proto::{
         Secret, Service, ServiceLifecycle, Task,
     },
 };
-use hoist_store::{InMemoryProposer, Record, RecordIndex, StoreError, Tables, Tx, encode_snapshot};
+use hoist_store::{ArchivedAttempt, InMemoryProposer, Record, RecordIndex, StoreError, Tables, Tx, encode_snapshot};
 
 use super::{ControlApi, ControlError, files};
 use crate::hash::spec_hash;
@@ -32,7 +32,7 @@ impl ControlApi {
         }
 
         let copy = InMemoryProposer::store(store.clock().clone());
-        let snapshot = store.view_at(encode_snapshot);
+        let snapshot = store.view_at(encode_snapshot).map_err(StoreError::from)?;
         let index = copy.restore(&snapshot).map_err(|error| ControlError::invalid(error.to_string()))?;
 
         let change = |tx: &mut Tx<'_>| {
@@ -41,7 +41,7 @@ impl ControlApi {
             leave_overlays(tx)
         };
         copy.update(change).await.map_err(ControlError::from)?;
-        Ok(Some(copy.view(|tables| encode_snapshot(tables, index + 1))))
+        Ok(Some(copy.view(|tables| encode_snapshot(tables, index + 1)).map_err(StoreError::from)?))
     }
 
     /// Returns a text for each service of a project, which changes when that service is deployed with another definition.
@@ -96,6 +96,7 @@ fn keep_projects(tx: &mut Tx<'_>, projects: &BTreeSet<String>, node: &NodeId) ->
     retain(tx, |record: &ClusterClaim| record.node == *node)?;
     retain(tx, |job: &BackupJob| job.phase.is_final())?;
     retain(tx, |_: &Job| false)?;
+    retain(tx, |_: &ArchivedAttempt| false)?;
     retain(tx, |_: &Queue| false)?;
     retain(tx, |_: &Attachment| false)?;
 

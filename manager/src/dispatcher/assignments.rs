@@ -4,11 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
-    spec::{ClusterNetwork, ClusterVolume, Config, FileContent, RecordMeta, Secret, Task, TaskState, TaskStatus},
+    spec::{
+        ClusterNetwork, ClusterVolume, Config, FileContent, KeptContainer, RecordMeta, Secret, Task, TaskState,
+        TaskStatus,
+    },
     text::Text,
     wire::{AssignmentChange, AssignmentsMessage, assignment_change, assignments_message},
 };
-use hoist_store::{AnyRecord, Record, RecordKind, Store, Tables};
+use hoist_store::{AnyRecord, ArchivedTask, Record, RecordIndex, RecordKind, Store, Tables};
 use tokio::sync::mpsc::Sender;
 use tokio_util::sync::CancellationToken;
 
@@ -38,24 +41,44 @@ type TaskFingerprint = u64;
 /// The assignments that were last sent to an agent. Only the fingerprint of each task is kept, because the record is
 /// soon outdated and would otherwise stay in memory.
 struct SentAssignments {
-    /// The tasks' fingerprints, sorted by task id.
-    tasks: Vec<(TaskId, TaskFingerprint)>,
+    /// Sorted by id.
+    tasks: Vec<SentTask>,
     others: TaskDependencies,
+}
+
+struct SentTask {
+    id: TaskId,
+    service: ServiceId,
+    mark: TaskFingerprint,
+}
+
+impl SentTask {
+    fn of(task: &Task) -> Self {
+        Self { id: task.id.clone(), service: task.service.clone(), mark: mark(task) }
+    }
+
+    /// Returns what the agent is told once the task is no longer assigned: the container of an archived one stays.
+    fn withdrawal(&self, tables: &Tables) -> AssignmentChange {
+        let attempt = tables.archived_attempts().get(&self.service);
+        let archived = attempt.and_then(|attempt| attempt.tasks.iter().find(|task| task.id == self.id));
+
+        archived.and_then(kept_container).unwrap_or_else(|| remove(gone(&self.id)))
+    }
 }
 
 impl SentAssignments {
     fn mark(&self, task: &TaskId) -> Option<TaskFingerprint> {
-        let place = self.tasks.binary_search_by(|(id, _)| id.cmp(task)).ok()?;
-        Some(self.tasks[place].1)
+        let place = self.tasks.binary_search_by(|sent| sent.id.cmp(task)).ok()?;
+        Some(self.tasks[place].mark)
     }
 
     /// Records the current state of a task without dependencies, and returns what the agent has to be told.
     fn refresh_task(&mut self, tables: &Tables, node: &NodeId, id: &TaskId) -> Option<AssignmentChange> {
         let task = tables.tasks().get(id).filter(|task| task.node.as_ref() == Some(node) && is_assigned(task));
-        match (self.tasks.binary_search_by(|(sent, _)| sent.cmp(id)), task) {
-            (Ok(index), Some(task)) if self.tasks[index].1 != mark(task) => self.tasks[index].1 = mark(task),
-            (Err(index), Some(task)) => self.tasks.insert(index, (id.clone(), mark(task))),
-            (Ok(index), None) => return Some(remove(gone(&self.tasks.remove(index).0))),
+        match (self.tasks.binary_search_by(|sent| sent.id.cmp(id)), task) {
+            (Ok(index), Some(task)) if self.tasks[index].mark != mark(task) => self.tasks[index].mark = mark(task),
+            (Err(index), Some(task)) => self.tasks.insert(index, SentTask::of(task)),
+            (Ok(index), None) => return Some(self.tasks.remove(index).withdrawal(tables)),
             (Ok(_), Some(_)) | (Err(_), None) => return None,
         }
         task.map(|task| update(task_item(task)))
@@ -64,7 +87,7 @@ impl SentAssignments {
 
 impl From<NodeAssignments> for SentAssignments {
     fn from(set: NodeAssignments) -> Self {
-        let tasks = set.tasks.into_iter().map(|(id, (mark, _))| (id, mark)).collect();
+        let tasks = set.tasks.values().map(|(_, task)| SentTask::of(task)).collect();
         Self { tasks, others: set.others }
     }
 }
@@ -77,12 +100,12 @@ pub(super) async fn feed(
     sender: Sender<AssignmentsMessage>,
     cancel: CancellationToken,
 ) {
-    let (first, mut topology) = store.view(|tables| {
+    let (first, kept, mut topology) = store.view(|tables| {
         let mut topology = SentTopology::default();
         let networks = topology::networks_of(tables, &node);
         mail.follow(topology.networks(), &networks);
         topology.refresh(tables, networks, StaleRecords::everything());
-        (assigned(tables, &node), topology)
+        (assigned(tables, &node), kept_containers(tables, &node), topology)
     });
     let mut number = 0_u64;
     let complete = AssignmentsMessage {
@@ -91,6 +114,7 @@ pub(super) async fn feed(
         results_in: number.to_string(),
         changes: (first.others.values().map(|(_, object)| update(item(object))))
             .chain(first.tasks.values().map(|(_, task)| update(task_item(task))))
+            .chain(kept)
             .chain(topology.initial_changes())
             .collect(),
         ticket: None,
@@ -115,7 +139,7 @@ pub(super) async fn feed(
             let mut changes = Vec::new();
             if news.own {
                 let now = assigned(tables, &node);
-                changes = difference(&sent, &now);
+                changes = difference(tables, &sent, &now);
                 sent = now.into();
             } else {
                 changes.extend(news.standalone_tasks.iter().filter_map(|id| sent.refresh_task(tables, &node, id)));
@@ -170,6 +194,19 @@ fn remove(item: assignment_change::Item) -> AssignmentChange {
 
 fn task_item(task: &Task) -> assignment_change::Item {
     assignment_change::Item::Task(json(task))
+}
+
+/// A node is to remove the container of a task that was given up.
+fn kept_container(task: &ArchivedTask) -> Option<AssignmentChange> {
+    let container_id = task.container_id.clone().filter(|_| task.state < TaskState::Remove)?;
+    let kept = KeptContainer { task: task.id.clone(), container_id };
+    Some(update(assignment_change::Item::KeptContainer(json(&kept))))
+}
+
+fn kept_containers(tables: &Tables, node: &NodeId) -> Vec<AssignmentChange> {
+    let attempts = tables.archived_attempts().by(RecordIndex::Node, node.as_str());
+    let tasks = attempts.flat_map(|attempt| &attempt.tasks).filter(|task| task.node.as_ref() == Some(node));
+    tasks.filter_map(kept_container).collect()
 }
 
 /// Returns a removed task for the message; only its id is read.
@@ -228,6 +265,7 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
         | AnyRecord::Access(_)
         | AnyRecord::Token(_)
         | AnyRecord::Manifest(_)
+        | AnyRecord::ArchivedAttempt(_)
         | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }
@@ -236,9 +274,9 @@ fn item(object: &AnyRecord) -> assignment_change::Item {
 
 /// Returns the changes in a safe order: resources before the tasks that use them, and removals of tasks before those of
 /// their resources.
-fn difference(before: &SentAssignments, now: &NodeAssignments) -> Vec<AssignmentChange> {
-    let gone_tasks = before.tasks.iter().map(|(id, _)| id).filter(|id| !now.tasks.contains_key(*id));
-    let gone_tasks = gone_tasks.map(|id| remove(gone(id)));
+fn difference(tables: &Tables, before: &SentAssignments, now: &NodeAssignments) -> Vec<AssignmentChange> {
+    let gone_tasks = before.tasks.iter().filter(|sent| !now.tasks.contains_key(&sent.id));
+    let gone_tasks = gone_tasks.map(|sent| sent.withdrawal(tables));
     let gone_others = before.others.iter().filter(|(key, _)| !now.others.contains_key(*key));
     let gone_others = gone_others.map(|(_, (_, object))| remove(item(object)));
     let is_new =

@@ -35,8 +35,7 @@ pub(super) struct PendingUpdates {
     pub(super) session: bool,
     /// Whether the node's own tasks or their dependencies have changed.
     pub(super) own: bool,
-    /// Changed tasks of the node that depend on no other record, so that its other tasks need not be read again. A node
-    /// can have many thousands of finished jobs.
+    /// Changed tasks of the node that depend on no other record, so that its other tasks need not be read again.
     pub(super) standalone_tasks: BTreeSet<TaskId>,
     /// Changes to other members of the node's networks.
     pub(super) stale: Vec<Arc<StaleRecords>>,

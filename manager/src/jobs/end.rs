@@ -13,7 +13,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JOB, account, checkpoint};
+use super::{JOB, account, archive, checkpoint};
 
 /// The longest grace period of a job on loan. It gets that twice, as its notice and to stop.
 const MAX_GRACE_ON_LOAN: Duration = Duration::from_secs(150);
@@ -162,8 +162,10 @@ pub(crate) fn count(
 /// Removes the containers and the network of a job's last attempt. A container with a session's files is only stopped.
 pub(crate) fn drop_service(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
     drop_network(tx, job)?;
-    let Some(service) = job.status.service.as_ref().filter(|id| tx.services().get(id).is_some()) else { return Ok(()) };
-    if job.status.files.as_ref().is_some_and(|files| files.service == *service) {
+    let Some(service) = &job.status.service else { return Ok(()) };
+
+    let has_files = job.status.files.as_ref().is_some_and(|files| files.service == *service);
+    if has_files && tx.services().get(service).is_some() {
         return tx.modify::<Service>(service, |service| service.spec.lifecycle = ServiceLifecycle::Stopped);
     }
     remove_service(tx, service)
@@ -171,6 +173,7 @@ pub(crate) fn drop_service(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError>
 
 /// Removes the service of an attempt, if it still exists.
 pub(crate) fn remove_service(tx: &mut Tx<'_>, service: &ServiceId) -> Result<(), StoreError> {
+    archive::restore(tx, service)?;
     if tx.services().get(service).is_none() {
         return Ok(());
     }

@@ -16,9 +16,11 @@
 //! - `suspension` freezes running jobs, and `history` records their earlier attempts.
 //! - `owners` checks before each start who a job's owner is, and what they may do. `holds` holds and releases jobs.
 //! - `attempt_service` defines the service of a job that starts. `code` has the rules for snapshots sent with jobs.
+//! - `archive` takes the service and tasks of a finished job out of their tables, and brings them back.
 //! - `recovered_sessions` takes over the containers that sessions got from managers which are lost.
 
 mod account;
+pub(crate) mod archive;
 pub(crate) mod attempt_service;
 mod attempts;
 pub(crate) mod attendance;

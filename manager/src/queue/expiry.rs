@@ -9,6 +9,8 @@ use crate::jobs;
 
 /// A search looks at all jobs, so it does not follow each one that ends.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+/// The records of a job come back into memory until its containers are removed.
+const MAX_JOBS_PER_PASS: usize = 500;
 
 #[derive(Debug, Default)]
 pub(crate) struct JobExpiry {
@@ -27,7 +29,12 @@ impl JobExpiry {
             let until = job.status.ended.and_then(|ended| ended.checked_add(span).ok());
             job.status.state.is_final() && job.spec.session.is_none() && until.is_some_and(|until| until <= now)
         };
-        let expired: Vec<Arc<Job>> = tx.jobs().iter().filter(|job| is_expired(job)).cloned().collect();
+        let expired: Vec<Arc<Job>> =
+            tx.jobs().iter().filter(|job| is_expired(job)).take(MAX_JOBS_PER_PASS).cloned().collect();
+        if expired.len() == MAX_JOBS_PER_PASS {
+            // These removals cause another pass.
+            self.last_search = None;
+        }
         expired.iter().try_for_each(|job| jobs::remove(tx, job))
     }
 }

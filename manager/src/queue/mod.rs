@@ -10,13 +10,16 @@
 //! - `batch` prepares Slurm's variables for a job's script.
 //! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
 //! - `replicas` keeps a job for each replica of a service with `x-hoist-queue`.
-//! - `expiry` removes jobs after `keep_hours`.
+//! - `archiver` takes the records of finished jobs out of memory, and `expiry` removes jobs after `keep_hours`.
 //! - `run` is the loop.
 
 pub(crate) mod abandoned;
 mod absence;
 #[cfg(test)]
 mod admin_tests;
+#[cfg(test)]
+mod archive_tests;
+pub(crate) mod archiver;
 mod batch;
 #[cfg(test)]
 mod batch_tests;

@@ -64,6 +64,7 @@ impl RecordChange {
             Self::Put { object: AnyRecord::Access(_) | AnyRecord::Token(_) | AnyRecord::Manifest(_) } => {
                 Protocol::ACCESS
             }
+            Self::Put { object: AnyRecord::ArchivedAttempt(_) } => Protocol::ARCHIVED_JOBS,
             Self::Status { .. } => Protocol::STATUS_ONLY_UPDATES,
             Self::Job { .. } => Protocol::QUEUE_SIZE_LIMITS,
             Self::Put { .. } | Self::Move { .. } | Self::Remove { .. } => Protocol::FIRST,
@@ -152,7 +153,10 @@ pub fn encode_changes(changes: &[RecordChange]) -> Vec<u8> {
     let json = wrapped
         .and_then(|changes| serde_json::to_vec(&changes))
         .expect("records have string keys and writing to memory cannot fail");
-    if json.len() < MIN_COMPRESSED_BYTES { packed::plain(&json) } else { packed::pack(|out| out.write_all(&json)) }
+    if json.len() < MIN_COMPRESSED_BYTES {
+        return packed::plain(&json);
+    }
+    packed::pack(|out| out.write_all(&json)).expect("writing to memory cannot fail")
 }
 
 /// Decodes the output of [`encode_changes`], for a binary that supports protocol versions up to `spoken`.

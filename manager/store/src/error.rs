@@ -16,6 +16,9 @@ pub enum StoreError {
     /// The record does not exist.
     #[error("no such {kind}: {id}")]
     NotFound { kind: RecordKind, id: String },
+    /// A [shelved](crate::Shelved) value cannot be read.
+    #[error("cannot read a finished job from the disk; a restart of the daemon takes it from the cluster's log again")]
+    Shelf(#[from] std::io::Error),
     /// The change was not committed.
     #[error("cannot commit the change")]
     Propose(#[from] ProposeError),

@@ -30,6 +30,7 @@ fn frozen_records_of_every_kind_open_whole() {
             RecordKind::Access => check::<spec::Access>,
             RecordKind::Token => check::<spec::Token>,
             RecordKind::Manifest => check::<spec::PushedManifest>,
+            RecordKind::ArchivedAttempt => check::<crate::ArchivedAttempt>,
         };
         check_kind(&format!("cluster-{kind}"));
     }
@@ -52,7 +53,7 @@ fn frozen_snapshot_layout_opens() {
     });
     let compressed = zstd::encode_all(snapshot.to_string().as_bytes(), 1).unwrap();
 
-    let (tables, index) = decode_snapshot(&[&[3], compressed.as_slice()].concat(), Protocol::NEWEST).unwrap();
+    let (tables, index) = decode_snapshot(&[&[3], compressed.as_slice()].concat(), Protocol::NEWEST, None).unwrap();
 
     assert_eq!(index, 7);
     assert_eq!(**tables.services().get(&service.id).unwrap(), service);

@@ -7,20 +7,24 @@
 //! - Every record carries the index of the write that last changed it; a write that is based on an
 //!   older one is refused with [`StoreError::Conflict`].
 //! - [`encode_snapshot`] and [`Store::restore`] turn the tables into bytes and back.
+//! - The bulk of a finished job is [`Shelved`]: the tables only hold its place in a file.
 //!
-//! The store is independent of the network, the disk and any policy. Read [`store`](Store) first, then `table`.
+//! The store is independent of the network, the log's files and any policy. Read [`store`](Store) first, then `table`.
 #![forbid(unsafe_code)]
 
+mod archive;
 mod batch;
 mod change;
 mod error;
 #[cfg(test)]
 mod frozen_tests;
+mod id_set;
 mod legacy;
 mod optional;
 mod packed;
 mod propose;
 mod record;
+mod shelf;
 mod snapshot;
 mod store;
 mod table;
@@ -28,10 +32,12 @@ mod texts;
 mod tx;
 mod watch;
 
+pub use archive::{ArchivedAttempt, ArchivedTask, AttemptRecords, JobInput};
 pub use change::{RecordChange, decode_changes, encode_changes};
 pub use error::{DecodeError, ProposeError, StoreError};
 pub use propose::{InMemoryProposer, Proposal, Proposer};
 pub use record::{AnyRecord, Record, RecordIndex, RecordKind};
+pub use shelf::Shelved;
 pub use snapshot::encode_snapshot;
 pub use store::{CommitStats, Store};
 pub use table::{Table, Tables};

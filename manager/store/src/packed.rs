@@ -27,14 +27,11 @@ pub(crate) fn plain(json: &[u8]) -> Vec<u8> {
 }
 
 /// Compresses what `write` writes.
-pub(crate) fn pack(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Vec<u8> {
-    let compressed = || {
-        let encoder = zstd::Encoder::new(vec![FORMAT_COMPRESSED], COMPRESSION_LEVEL)?;
-        let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, encoder);
-        write(&mut out)?;
-        out.into_inner()?.finish()
-    };
-    compressed().expect("writing to memory cannot fail")
+pub(crate) fn pack(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<Vec<u8>> {
+    let encoder = zstd::Encoder::new(vec![FORMAT_COMPRESSED], COMPRESSION_LEVEL)?;
+    let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, encoder);
+    write(&mut out)?;
+    out.into_inner()?.finish()
 }
 
 /// Returns the JSON if it was written in the legacy format.
@@ -61,7 +58,7 @@ mod tests {
     #[test]
     fn packed_data_round_trips_and_is_smaller() {
         let json = b"{\"name\":\"web\"}".repeat(1_000);
-        let packed = pack(|out| out.write_all(&json));
+        let packed = pack(|out| out.write_all(&json)).unwrap();
         assert!(packed.len() * 10 < json.len(), "{} bytes", packed.len());
         assert_eq!(unpack(&packed, "test").unwrap(), json);
         assert_eq!(unpack(&plain(&json), "test").unwrap(), json);
@@ -69,7 +66,7 @@ mod tests {
 
     #[test]
     fn truncated_data_and_newer_formats_are_rejected() {
-        let packed = pack(|out| out.write_all(b"[]"));
+        let packed = pack(|out| out.write_all(b"[]")).unwrap();
         assert!(matches!(unpack(&packed[..packed.len() - 2], "test"), Err(DecodeError::Damaged { .. })));
         assert!(matches!(unpack(&[], "test"), Err(DecodeError::Empty { .. })));
         assert!(matches!(unpack(b"\x07[]", "test"), Err(DecodeError::Version { found: 7, .. })));

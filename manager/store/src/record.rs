@@ -18,7 +18,7 @@ use serde::{
     de::{Error as _, MapAccess, Visitor},
 };
 
-use crate::{Table, Tables};
+use crate::{ArchivedAttempt, Table, Tables};
 
 /// A kind of record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -44,6 +44,7 @@ pub enum RecordKind {
     Access,
     Token,
     Manifest,
+    ArchivedAttempt,
 }
 
 impl fmt::Display for RecordKind {
@@ -69,6 +70,7 @@ impl fmt::Display for RecordKind {
             Self::Access => "access",
             Self::Token => "token",
             Self::Manifest => "manifest",
+            Self::ArchivedAttempt => "archived-attempt",
         })
     }
 }
@@ -96,8 +98,8 @@ impl RecordIndex {
     pub(crate) const COUNT: usize = Self::Subset as usize + 1;
 }
 
-/// The records that loops look for after most writes. Finished jobs stay in the tables for days, each with its service
-/// and tasks, so searching a whole table would take longer with every job that has ever run.
+/// The records that loops look for after most writes. Finished jobs stay in their table for days, so searching all of it
+/// would take longer with every job that has ever run.
 pub(crate) mod subset {
     pub(crate) const OPEN_JOBS: &str = "open";
     pub(crate) const OPEN_REPLICA_JOBS: &str = "open replicas";
@@ -258,6 +260,10 @@ records! {
         let mut keys = named(&this.repository, None);
         keys.extend(this.blobs.keys().map(|digest| (RecordIndex::Source, digest.as_str())));
         keys
+    }),
+    ArchivedAttempt(ArchivedAttempt, ServiceId, archived_attempts, unique: false, |this| {
+        let nodes = this.tasks.iter().filter_map(|task| task.node.as_ref());
+        nodes.map(|node| (RecordIndex::Node, node.as_str())).collect()
     }),
     Claim(ClusterClaim, ClaimId, claims, unique: false, |this| {
         let mut keys = named(&this.name, this.claim.project.as_deref());

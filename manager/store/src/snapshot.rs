@@ -14,7 +14,7 @@ use hoist_toolbox::json;
 use serde::{Deserialize, Serialize, de::Error as _};
 use serde_json::{Error, value::RawValue};
 
-use crate::{AnyRecord, DecodeError, RecordKind, Tables, legacy, packed};
+use crate::{AnyRecord, DecodeError, RecordKind, Tables, legacy, packed, shelf::Shelf};
 
 const SNAPSHOT_NOUN: &str = "snapshot";
 
@@ -38,7 +38,10 @@ struct RawSnapshot<'a> {
 }
 
 /// Encodes the tables as they are after the write at `index`: a format version, then compressed JSON.
-pub fn encode_snapshot(tables: &Tables, index: u64) -> Vec<u8> {
+///
+/// # Errors
+/// Fails if what is [shelved](crate::Shelved) cannot be read.
+pub fn encode_snapshot(tables: &Tables, index: u64) -> io::Result<Vec<u8>> {
     let objects = tables.objects().filter(|object| object.kind() != RecordKind::Task && !object.kind().is_optional());
     let mut places: HashMap<*const TaskSpec, usize> = HashMap::new();
     let mut specs = Vec::new();
@@ -73,36 +76,42 @@ fn write_list(out: &mut dyn Write, name: &str, items: impl Iterator<Item = impl 
 }
 
 /// Decodes the output of [`encode_snapshot`], for a binary that supports protocol versions up to `spoken`.
-pub(crate) fn decode_snapshot(bytes: &[u8], spoken: Protocol) -> Result<(Tables, u64), DecodeError> {
-    let (tables, index) = decode(bytes, spoken)?;
+pub(crate) fn decode_snapshot(
+    bytes: &[u8],
+    spoken: Protocol,
+    shelf: Option<Shelf>,
+) -> Result<(Tables, u64), DecodeError> {
+    let mut tables = Tables::default();
+    tables.shelf = shelf;
+
+    let index = decode(bytes, spoken, &mut tables)?;
     match tables.cluster().map(|cluster| cluster.protocol).filter(|needed| *needed > spoken) {
         Some(needed) => Err(DecodeError::Protocol { what: SNAPSHOT_NOUN, needed, spoken }),
         None => Ok((tables, index)),
     }
 }
 
-fn decode(bytes: &[u8], spoken: Protocol) -> Result<(Tables, u64), DecodeError> {
+fn decode(bytes: &[u8], spoken: Protocol, tables: &mut Tables) -> Result<u64, DecodeError> {
     let malformed = |source| DecodeError::Malformed { what: SNAPSHOT_NOUN, source };
     if let Some(json) = packed::legacy_json(bytes) {
-        return read_first(json).map_err(malformed);
+        return read_first(json, tables).map_err(malformed);
     }
     let json = packed::unpack(bytes, SNAPSHOT_NOUN)?;
-    read(&json).map_err(|source| legacy::newer_version_error(SNAPSHOT_NOUN, &json, spoken).unwrap_or(malformed(source)))
+    read(&json, tables)
+        .map_err(|source| legacy::newer_version_error(SNAPSHOT_NOUN, &json, spoken).unwrap_or(malformed(source)))
 }
 
-fn read_first(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
+fn read_first(json: &[u8], tables: &mut Tables) -> serde_json::Result<u64> {
     let snapshot: RawSnapshot<'_> = serde_json::from_slice(json)?;
-    let mut tables = Tables::default();
     for object in snapshot.objects {
         let object = tables.share(legacy::upgrade_record(json::from_str(object.get())?));
         tables.insert(object);
     }
-    Ok((tables, snapshot.index))
+    Ok(snapshot.index)
 }
 
-fn read(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
+fn read(json: &[u8], tables: &mut Tables) -> serde_json::Result<u64> {
     let snapshot: RawSnapshot<'_> = serde_json::from_slice(json)?;
-    let mut tables = Tables::default();
     for object in snapshot.objects.into_iter().chain(snapshot.optional) {
         let object = tables.share(json::from_str(object.get())?);
         tables.insert(object);
@@ -118,5 +127,5 @@ fn read(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
         let task = tables.share(AnyRecord::Task(Arc::new(task)));
         tables.insert(task);
     }
-    Ok((tables, snapshot.index))
+    Ok(snapshot.index)
 }

@@ -2,6 +2,8 @@
 
 use std::{
     collections::HashSet,
+    io,
+    path::Path,
     sync::{
         Arc, Mutex, OnceLock, PoisonError, RwLock,
         atomic::{AtomicU32, Ordering},
@@ -15,6 +17,7 @@ use tokio::sync::{Notify, broadcast};
 use crate::{
     Commit, CommitWatch, DecodeError, ProposeError, Proposer, RecordChange, RecordKind, StoreError, Tables, Tx,
     batch::{InFlightBatch, TransactionBatch},
+    shelf::Shelf,
     snapshot::decode_snapshot,
     tx::RecordKey,
 };
@@ -121,6 +124,16 @@ impl Store {
                 done: Mutex::default(),
             }),
         }
+    }
+
+    /// Keeps what is [shelved](crate::Shelved) in this directory from now on, instead of in memory.
+    ///
+    /// # Errors
+    /// Fails if no file can be created there.
+    pub fn shelve_in(&self, dir: &Path) -> io::Result<()> {
+        let shelf = Shelf::create_in(dir)?;
+        self.inner.committed.write().unwrap_or_else(PoisonError::into_inner).tables.shelf = Some(shelf);
+        Ok(())
     }
 
     /// Sets the proposer that commits changes; only the first call counts.
@@ -286,7 +299,8 @@ impl Store {
 
     /// Replaces the tables by those of a snapshot; watchers are told to read everything again.
     pub fn restore(&self, snapshot: &[u8]) -> Result<u64, DecodeError> {
-        let (tables, index) = decode_snapshot(snapshot, self.inner.spoken)?;
+        let shelf = self.view(|tables| tables.shelf.clone());
+        let (tables, index) = decode_snapshot(snapshot, self.inner.spoken, shelf)?;
         let mut committed = self.inner.committed.write().unwrap_or_else(PoisonError::into_inner);
         *committed = CommittedTables { tables, index };
         self.inner.stale.lock().unwrap_or_else(PoisonError::into_inner).everything = true;

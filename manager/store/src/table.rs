@@ -1,7 +1,7 @@
 //! One table for each kind, and the ways to find a record in it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap, hash_map::Entry},
     sync::Arc,
 };
 
@@ -16,15 +16,19 @@ use hoist_proto::{
 };
 
 use crate::{
-    AnyRecord, Record, RecordChange, RecordEvent, RecordIndex, RecordKind, record::subset, texts::TaskStringInterner,
+    AnyRecord, ArchivedAttempt, Record, RecordChange, RecordEvent, RecordIndex, RecordKind, id_set::IdSet,
+    record::subset, shelf::Shelf, texts::TaskStringInterner,
 };
+
+/// How many jobs of its name a finished job is compared with, to share a definition with one.
+const MAX_COMPARED_NAMESAKES: usize = 16;
 
 /// All records of one kind, by their id and by the other keys under which they are found.
 #[derive(Debug, Clone)]
 pub struct Table<T: Record> {
     rows: BTreeMap<T::Id, Arc<T>>,
     /// One map for each [`RecordIndex`].
-    index: [HashMap<String, BTreeSet<T::Id>>; RecordIndex::COUNT],
+    index: [HashMap<String, IdSet<T::Id>>; RecordIndex::COUNT],
 }
 
 impl<T: Record> Default for Table<T> {
@@ -54,7 +58,7 @@ impl<T: Record> Table<T> {
     /// Returns the records that have `key` in `index`.
     pub fn by(&self, index: RecordIndex, key: &str) -> impl Iterator<Item = &Arc<T>> {
         let ids = self.index[index as usize].get(key);
-        ids.into_iter().flatten().filter_map(|id| self.rows.get(id))
+        ids.into_iter().flat_map(IdSet::iter).filter_map(|id| self.rows.get(id))
     }
 
     /// Returns the first record of that name, which is the only one where names are unique.
@@ -81,16 +85,15 @@ impl<T: Record> Table<T> {
         let Some(id) = now.or(before).map(T::id) else { return };
         for (index, key) in old.iter().filter(|key| !new.contains(key)) {
             let keys = &mut self.index[*index as usize];
-            if let Some(ids) = keys.get_mut(*key) {
-                ids.remove(id);
-                if ids.is_empty() {
-                    keys.remove(*key);
-                }
+            if keys.get_mut(*key).is_some_and(|ids| ids.remove(id)) {
+                keys.remove(*key);
             }
         }
         for (index, key) in new.iter().filter(|key| !old.contains(key)) {
-            let ids = self.index[*index as usize].entry((*key).to_owned()).or_default();
-            ids.insert(id.clone());
+            match self.index[*index as usize].entry((*key).to_owned()) {
+                Entry::Occupied(mut ids) => ids.get_mut().insert(id.clone()),
+                Entry::Vacant(entry) => _ = entry.insert(IdSet::One(id.clone())),
+            }
         }
     }
 }
@@ -118,6 +121,9 @@ pub struct Tables {
     pub(crate) accesses: Table<Access>,
     pub(crate) tokens: Table<Token>,
     pub(crate) manifests: Table<PushedManifest>,
+    pub(crate) archived_attempts: Table<ArchivedAttempt>,
+    /// Without one, everything stays in memory.
+    pub(crate) shelf: Option<Shelf>,
     /// The definition of each service's newest task: the next task most likely has the same one.
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
@@ -205,6 +211,10 @@ macro_rules! with_kind {
                 type $type = hoist_proto::spec::PushedManifest;
                 $body
             }
+            $crate::RecordKind::ArchivedAttempt => {
+                type $type = $crate::ArchivedAttempt;
+                $body
+            }
             $crate::RecordKind::Claim => {
                 type $type = hoist_proto::spec::ClusterClaim;
                 $body
@@ -253,6 +263,10 @@ impl Tables {
 
     pub fn jobs(&self) -> &Table<Job> {
         &self.jobs
+    }
+
+    pub fn archived_attempts(&self) -> &Table<ArchivedAttempt> {
+        &self.archived_attempts
     }
 
     pub fn attachments(&self) -> &Table<Attachment> {
@@ -397,10 +411,12 @@ impl Tables {
             .chain(self.accesses.iter().cloned().map(AnyRecord::Access))
             .chain(self.tokens.iter().cloned().map(AnyRecord::Token))
             .chain(self.manifests.iter().cloned().map(AnyRecord::Manifest))
+            .chain(self.archived_attempts.iter().cloned().map(AnyRecord::ArchivedAttempt))
     }
 
     /// Makes a record that comes from the log or a snapshot share memory with others: tasks of one definition share it,
-    /// as well as texts that they have in common; jobs of one array share their definition.
+    /// as well as texts that they have in common; jobs of one array share their definition, and so do finished jobs that are
+    /// alike. An archived attempt goes to the shelf.
     pub(crate) fn share(&mut self, object: AnyRecord) -> AnyRecord {
         match object {
             AnyRecord::Task(mut task) => {
@@ -415,6 +431,19 @@ impl Tables {
                 let known = self.arrays.entry(own.number).or_insert_with(|| own.spec.clone());
                 share_one(known, &mut own.spec);
                 AnyRecord::Job(job)
+            }
+            AnyRecord::Job(mut job) if job.status.state.is_final() => {
+                let mut namesakes = self.jobs.by(RecordIndex::Name, &job.spec.name).take(MAX_COMPARED_NAMESAKES);
+                if let Some(twin) = namesakes.find(|other| other.array.is_none() && other.spec == job.spec) {
+                    Arc::make_mut(&mut job).spec = twin.spec.clone();
+                }
+                AnyRecord::Job(job)
+            }
+            AnyRecord::ArchivedAttempt(mut attempt) => {
+                if let Some(shelf) = &self.shelf {
+                    Arc::make_mut(&mut attempt).move_to(shelf);
+                }
+                AnyRecord::ArchivedAttempt(attempt)
             }
             other => other,
         }

@@ -116,6 +116,13 @@ impl Task {
     }
 }
 
+/// The container of a finished job, which its node keeps without the task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptContainer {
+    pub task: TaskId,
+    pub container_id: String,
+}
+
 /// What a task runs, and where it may run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -25,7 +25,7 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
         return Err(ApiError::bad_request(format!("unsupported mode filter: {bad}")));
     }
     let with_status = params.flag("status");
-    let mut found: Vec<_> = control.services();
+    let mut found = all_records(&control).await?.services;
     found.retain(|service| fits(service, &filters));
     let names = file_names(&control, &found);
     let shown = found.iter().map(|service| {
@@ -55,6 +55,31 @@ pub async fn inspect(
     }
     shown.job_status = job_status(&service, &control.tasks_of(&service.id));
     Ok(Json(shown))
+}
+
+/// The services and tasks of a cluster.
+pub(crate) struct ServiceRecords {
+    pub(crate) services: Vec<Arc<Service>>,
+    pub(crate) tasks: Vec<Arc<Task>>,
+}
+
+/// Returns all services and tasks, with those of finished jobs, in the order of their ids.
+pub(crate) async fn all_records(control: &ControlApi) -> Result<ServiceRecords, ApiError> {
+    let mut services = control.services();
+    let mut tasks = control.tasks();
+
+    let control = control.clone();
+    for archived in hoist_toolbox::blocking(move || control.archived_records()).await? {
+        services.push(archived.service);
+        tasks.extend(archived.tasks);
+    }
+
+    // A job that was archived just now is in both lists.
+    services.sort_by(|one, other| one.id.cmp(&other.id));
+    services.dedup_by(|one, other| one.id == other.id);
+    tasks.sort_by(|one, other| one.id.cmp(&other.id));
+    tasks.dedup_by(|one, other| one.id == other.id);
+    Ok(ServiceRecords { services, tasks })
 }
 
 /// Returns the names of the secrets and configs by their ids, unless none of the services could need them.

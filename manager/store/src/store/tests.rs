@@ -177,11 +177,11 @@ async fn a_snapshot_restores_everything() {
     let node = NodeId::random();
     bound.node = Some(node.clone());
     store.update(|tx| tx.put(web.clone()).and_then(|()| tx.put(bound))).await.unwrap();
-    let bytes = store.view(|tables| encode_snapshot(tables, store.index()));
+    let bytes = store.view(|tables| encode_snapshot(tables, store.index())).unwrap();
 
     let restored = Store::new(clock);
     assert_eq!(restored.restore(&bytes).unwrap(), 1);
-    let bytes_again = restored.view(|tables| encode_snapshot(tables, 1));
+    let bytes_again = restored.view(|tables| encode_snapshot(tables, 1)).unwrap();
     assert_eq!(bytes, bytes_again);
     assert_eq!(restored.view(|tables| tables.tasks_on(&node).count()), 1);
     assert_eq!(restored.view(|tables| tables.tasks().by(RecordIndex::Project, "demo").count()), 1);
@@ -301,7 +301,7 @@ async fn newer_change_formats_wait_until_all_managers_support_them() {
         let task = tables.get::<Task>(&name).unwrap();
         assert_eq!((task.status.message.as_str(), task.slot, task.service == of), ("runs", 7, true));
     });
-    let snapshot = store.view(|tables| encode_snapshot(tables, 6));
+    let snapshot = store.view(|tables| encode_snapshot(tables, 6)).unwrap();
     let older = Store::with_protocol(Arc::new(ManualClock::default()), Protocol::FIRST);
     let error = older.restore(&snapshot).unwrap_err().to_string();
     assert!(error.starts_with("the snapshot uses version 2"), "{error}");

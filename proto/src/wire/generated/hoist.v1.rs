@@ -462,7 +462,7 @@ pub struct FindSuccessorResponse {
 pub struct AssignmentChange {
     #[prost(enumeration = "assignment_change::Action", tag = "1")]
     pub action: i32,
-    #[prost(oneof = "assignment_change::Item", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "assignment_change::Item", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub item: ::core::option::Option<assignment_change::Item>,
 }
 /// Nested message and enum types in `AssignmentChange`.
@@ -526,6 +526,9 @@ pub mod assignment_change {
         /// JSON of VirtualService (only its service and network are read on REMOVE).
         #[prost(bytes, tag = "8")]
         VirtualService(::prost::alloc::vec::Vec<u8>),
+        /// JSON of KeptContainer. Never removed: its task is sent again, or a complete set lacks it.
+        #[prost(bytes, tag = "9")]
+        KeptContainer(::prost::alloc::vec::Vec<u8>),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
