@@ -25,7 +25,7 @@ NEEDED = {
     "ranges": ["docker-registry", "skopeo", "curl", "tar", "gzip", "nginx"],
     "prefetch": ["docker-registry", "skopeo", "curl", "tar", "gzip"],
     "copy": ["curl", "cp", "sync", "diff"],
-    "move": ["rsync", "sync"],
+    "move": ["rsync", "sync", "/usr/sbin/sshd", "ssh", "ssh-keygen"],
     "backup": ["restic"],
     "session": ["/usr/sbin/sshd", "/usr/lib/openssh/sftp-server", "ssh", "scp", "ssh-keygen", "kill"],
     "serving": ["curl"],

@@ -1,9 +1,9 @@
 """The groups "copy", "move" and "backup", each with a volume of 2 GB in 20,000 files.
 
-Needs Debian's rsync and restic.
+Needs Debian's rsync, openssh-server and restic.
 """
 
-import json, os, shutil, tempfile, time
+import json, os, shlex, shutil, signal, tempfile, time
 from collections.abc import Callable
 
 from compare_base import GroupBase, seconds_until
@@ -72,8 +72,29 @@ class VolumeGroups(GroupBase):
                 shutil.rmtree(target)
         shutil.rmtree(source)
 
+    def seconds_of_remote_rsync(self, hoist: Callable[..., str], source: str, target: str, directory: str) -> float:
+        """Copies a directory from one machine of the lab to another, over ssh with its default cipher, and syncs there."""
+        key, pid_file, copy = f"{self.work}/move/key", f"{self.work}/move/sshd.pid", f"{self.work}/copy"
+        if not os.path.exists(key):
+            self.sh("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+        settings = self.write("move/sshd_config", f"HostKey {key}\nAuthorizedKeysFile {key}.pub\nStrictModes no\nPidFile {pid_file}\nUsePAM yes\n")
+        login = "root@" + hoist("-c", "lab-m1", "node", "inspect", "-f", "{{.Status.Addr}}", target).strip()
+        ssh = f"ssh -F none -i {key} -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile={key}.hosts"
+        script = f"rsync -aHAXS -e {shlex.quote(ssh)} {directory}/ {login}:{copy} && sync -f {copy}"
+
+        # sshd needs an empty directory in /run, which only it gets to see.
+        sshd = f"mount -t tmpfs run /run && mkdir /run/sshd && exec /usr/sbin/sshd -f {settings}"
+        hoist("lab", "exec", target, "unshare", "--mount", "sh", "-c", sshd)
+        seconds_until(lambda: os.path.exists(pid_file) and os.path.getsize(pid_file), 10)
+        try:
+            return seconds_of(lambda: hoist("lab", "exec", source, "sh", "-c", script))
+        finally:
+            with open(pid_file) as file:
+                os.kill(int(file.read()), signal.SIGTERM)
+            shutil.rmtree(copy, ignore_errors=True)
+
     def move(self) -> None:
-        """Between two workers of a lab on this machine. rsync copies between two local directories, and then syncs."""
+        """Between two workers of a lab on this machine. rsync copies between the same two over ssh, and between two local directories."""
         env = {**os.environ, "HOME": self.work, "HOIST_DATA_ROOT": f"{self.work}/d", "HOIST_RUN_ROOT": f"{self.work}/r"}
         hoist = lambda *arguments: self.sh(self.engines[0].argv[0], *arguments, env=env)
         volumes = lambda node: f"{self.work}/d/lab/lab/{node}/volumes"
@@ -89,6 +110,8 @@ class VolumeGroups(GroupBase):
                 copy = ["sh", "-c", f"rsync -aHAXS {volumes(source)}/move_data/_data/ {self.work}/copy && sync -f {self.work}/copy"]
                 self.table.add("move of 2 GB in 20,000 files", "rsync", seconds_of(lambda: self.sh(*copy)), "s")
                 shutil.rmtree(f"{self.work}/copy")
+                remote = self.seconds_of_remote_rsync(hoist, source, target, f"{volumes(source)}/move_data/_data")
+                self.table.add("move of 2 GB in 20,000 files", "rsync over ssh", remote, "s")
                 took, pause = self.longest_pause("move", lambda: hoist("-c", "lab-m1", "volume", "move", "move_data", target))
                 self.table.add("move of 2 GB in 20,000 files", "hoist", took, "s")
                 self.table.add("pause of the service during that move", "hoist", pause, "s")
