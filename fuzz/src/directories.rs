@@ -121,6 +121,14 @@ impl BuildBackend for DirectoryWorker {
         Ok(DirectoryLayer { name, path })
     }
 
+    async fn draft_patch(&self, _: &[PathBuf], _: &str) -> Result<DirectoryLayer, BuildError> {
+        never()
+    }
+
+    fn patch_base<'n>(&self, _: &'n str) -> Option<&'n str> {
+        None
+    }
+
     async fn join(&self, _: Vec<String>) -> Result<DirectoryLayer, BuildError> {
         self.draft(&[]).await
     }

@@ -14,4 +14,5 @@ mod errors;
 mod grpc;
 mod imagetools;
 mod outputs;
+mod patches;
 mod sources;

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::maintenance::CacheMaintenance;
 use crate::bases::BaseImageResolver;
-use crate::cache::{BuildCacheStore, now};
+use crate::cache::{BuildCacheStore, ListingStore, now};
 use crate::dockerfile::{self, GlobalScope, StagePlan};
 use crate::export::{self, PlatformBuild};
 use crate::graph::{self, BuildGraph, lower};
@@ -70,7 +70,9 @@ impl<W: BuildBackend> Builder<W> {
         };
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let places = if parallel == 0 { processors.max(2) } else { parallel };
-        let shared = Arc::new(SharedBuilderState::new(worker, cache, scratch, CacheMounts::new(mounts), places));
+        let listings = ListingStore::open(root.join("listings"))?;
+        let mounts = CacheMounts::new(mounts);
+        let shared = Arc::new(SharedBuilderState::new(worker, cache, listings, scratch, mounts, places));
         let builder = Self { root: root.into(), shared, upkeep: Arc::new(CacheMaintenance::new(cache_limit)) };
         builder.reconcile().await?;
         Ok(builder)

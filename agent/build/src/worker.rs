@@ -210,6 +210,20 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// If the disk is full.
     fn draft(&self, lower: &[PathBuf]) -> impl Future<Output = Result<Self::Draft, BuildError>> + Send;
 
+    /// Like [`BuildBackend::draft`], for a patch: a layer whose directory has only its differences from the kept layer
+    /// `base`, which is not a patch. The base's directory then stays as long as the patch does, even if it is released.
+    ///
+    /// # Errors
+    /// If the disk is full.
+    fn draft_patch(
+        &self,
+        lower: &[PathBuf],
+        base: &str,
+    ) -> impl Future<Output = Result<Self::Draft, BuildError>> + Send;
+
+    /// Returns the base of a layer that is a patch. Its directory must be mounted directly below that of the patch.
+    fn patch_base<'n>(&self, name: &'n str) -> Option<&'n str>;
+
     /// Creates a layer with the combined content of several kept layers, oldest first.
     ///
     /// # Errors

@@ -81,4 +81,4 @@ pub use images::{
     PushOptions, PushedManifest, RemovedItem, SaveFormat, Snapshot,
 };
 pub use pipeline::decompress;
-pub use store::spread_subdirectories;
+pub use store::{patch_base, spread_subdirectories};

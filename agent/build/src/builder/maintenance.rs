@@ -69,11 +69,29 @@ impl<W: BuildBackend> Builder<W> {
         let known = self.shared.cache.layers()?;
         loose.retain(|layer| !known.contains(layer) && !self.shared.cache.is_in_use(layer));
 
-        if loose.is_empty() {
-            return Ok(0);
+        let mut freed = 0;
+        if !loose.is_empty() {
+            self.shared.cache.delete_layer_digests(&loose);
+            freed = self.shared.worker.release(loose).await?;
         }
-        self.shared.cache.delete_layer_digests(&loose);
-        self.shared.worker.release(loose).await
+
+        self.remove_unused_listings()?;
+        Ok(freed)
+    }
+
+    /// Removes the listings of layers that are neither kept nor the base of a kept one. The next daemon may give their
+    /// names to other layers.
+    fn remove_unused_listings(&self) -> Result<(), BuildError> {
+        // A layer is kept before its listing is written, so the listings are read first.
+        let listed = self.shared.listings.layers()?;
+        let kept = self.shared.worker.kept()?;
+        let used: HashSet<&str> =
+            kept.iter().map(|layer| self.shared.worker.patch_base(layer).unwrap_or(layer)).collect();
+
+        listed
+            .iter()
+            .filter(|layer| !used.contains(layer.as_str()))
+            .try_for_each(|layer| self.shared.listings.remove(layer))
     }
 
     /// Trims the cache to its limit in the background.

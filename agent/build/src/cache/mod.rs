@@ -7,6 +7,7 @@ mod collect;
 mod files;
 mod lease;
 mod legacy;
+mod listings;
 mod schema;
 mod store;
 mod tree;
@@ -14,6 +15,7 @@ mod write_behind;
 
 pub(crate) use collect::select_for_eviction;
 pub(crate) use lease::LayerLease;
+pub(crate) use listings::ListingStore;
 pub(crate) use schema::StepRecord;
 pub(crate) use store::{BuildCacheStore, now};
 pub(crate) use tree::{CacheRecords, TreeLink};

@@ -314,16 +314,3 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
         try_join_all(making).await
     }
 }
-
-impl<W: BuildBackend> GraphSolver<W> {
-    /// Returns the digests and sizes of a layer's archive, which are computed only once per layer.
-    pub(crate) async fn describe(self: &Arc<Self>, layer: String) -> Result<LayerDigest, BuildError> {
-        if let Some(known) = self.shared.cache.layer(&layer)? {
-            return Ok(known);
-        }
-        let digest = self.shared.worker.describe(&layer).await?;
-        let (shared, name, known) = (Arc::clone(&self.shared), layer, digest.clone());
-        blocking(move || shared.cache.put_layer(&name, &known)).await?;
-        Ok(digest)
-    }
-}

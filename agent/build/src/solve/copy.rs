@@ -9,13 +9,14 @@ use rustix::fs::FileType;
 use sha2::{Digest, Sha256};
 
 use super::downloads::DownloadedFile;
+use super::patch::{PatchableFiles, is_plain_copy};
 use super::repositories::ResolvedRepository;
 use super::{GraphSolver, LayeredTree, blocking};
 use crate::dockerfile::IgnoreFile;
 use crate::graph::{CopyOp, FileOrigin, NodeId, WorkdirOp};
 use crate::tree::{
-    ConfinedRoot, CopyDestination, FileSelection, ModeChange, NoDigests, SelectOptions, cleaned, copy, digest,
-    find_owner, make_dirs, select, share, subtree, write_inline,
+    ConfinedRoot, CopyDestination, CopyListing, FileSelection, ModeChange, NoDigests, SelectOptions, can_be_patched,
+    cleaned, content_digests, copy, digest, find_owner, make_dirs, select, share, subtree, write_inline,
 };
 use crate::{BuildBackend, BuildError, BuildEvent, DraftLayer, GitSource};
 
@@ -27,6 +28,7 @@ pub(super) struct SelectedFiles {
     pub digest: String,
     pub downloads: Vec<DownloadedFile>,
     pub repositories: Vec<ResolvedRepository>,
+    pub patchable: Option<PatchableFiles>,
 }
 
 impl<W: BuildBackend> GraphSolver<W> {
@@ -62,13 +64,15 @@ impl<W: BuildBackend> GraphSolver<W> {
             .map_err(|error| BuildError::Request(error.to_string()))?;
         let exclude = Some(exclude).filter(|exclude| !exclude.is_empty());
         let (sources, parents) = (copy.sources.clone(), copy.parents);
-        let (selections, content) = if sources.is_empty() {
-            (Vec::new(), String::new())
+        let is_plain = is_plain_copy(copy);
+        let (selections, content, patchable) = if sources.is_empty() {
+            (Vec::new(), String::new(), None)
         } else {
             let (root, ignore, context) = self.open(&copy.from).await?;
             let shared = Arc::clone(&self.shared);
             blocking(move || {
                 let mut selections = Vec::new();
+                let mut patchable = None;
                 let mut hasher = Sha256::new();
                 for source in &sources {
                     let wish = SelectOptions {
@@ -77,21 +81,26 @@ impl<W: BuildBackend> GraphSolver<W> {
                         ignore: ignore.as_ref(),
                         exclude: exclude.as_ref(),
                     };
-                    let selection = select(&root, &wish)?;
-                    let content = if context {
-                        digest(&root, &selection.items, false, &shared.cache.files())?
+                    let selection = Arc::new(select(&root, &wish)?);
+                    let files = if context {
+                        content_digests(&root, &selection.items, &shared.cache.files())?
                     } else {
-                        digest(&root, &selection.items, true, &NoDigests)?
+                        content_digests(&root, &selection.items, &NoDigests)?
                     };
-                    hasher.update(content.as_bytes());
-                    selections.push(Arc::new(selection));
+                    hasher.update(digest(&root, &selection.items, !context, &files)?.as_bytes());
+
+                    if is_plain && can_be_patched(&selection) {
+                        let listing = Arc::new(CopyListing::of(&root, &selection.items, &files)?);
+                        patchable = Some(PatchableFiles { selection: Arc::clone(&selection), listing });
+                    }
+                    selections.push(selection);
                 }
-                Ok((selections, hex(&hasher.finalize())))
+                Ok((selections, hex(&hasher.finalize()), patchable))
             })
             .await?
         };
         hasher.update(content.as_bytes());
-        Ok(Arc::new(SelectedFiles { selections, digest: hex(&hasher.finalize()), downloads, repositories }))
+        Ok(Arc::new(SelectedFiles { selections, digest: hex(&hasher.finalize()), downloads, repositories, patchable }))
     }
 
     /// Opens the source of files; returns whether it is a context.
@@ -112,6 +121,14 @@ impl<W: BuildBackend> GraphSolver<W> {
                 })?;
                 Ok((self.mount(tree).await?, None, false))
             }
+        }
+    }
+
+    /// Returns whether layers may share the files of a source.
+    pub(super) fn is_lasting(&self, from: &FileOrigin) -> Result<bool, BuildError> {
+        match from {
+            FileOrigin::Context(name) => Ok(self.contexts.get(name.as_deref())?.lasting),
+            FileOrigin::Tree(_) => Ok(false),
         }
     }
 
@@ -146,7 +163,8 @@ impl<W: BuildBackend> GraphSolver<W> {
             let missing = |_| BuildError::NotFound(format!("{:?} was not found in the context", path.display()));
             root.stat(&path).map_err(missing)?;
             let items = subtree(&root, &path, source.ignore.as_ref())?;
-            digest(&root, &items, true, &shared.cache.files())
+            let files = content_digests(&root, &items, &shared.cache.files())?;
+            digest(&root, &items, true, &files)
         })
         .await
     }
@@ -165,14 +183,12 @@ impl<W: BuildBackend> GraphSolver<W> {
             None if context => Some((0, 0)),
             None => None,
         };
-        let draft = self.shared.worker.draft(&below).await?;
         // A linked layer is independent of the layers below, except for the parents of its destination.
         let (lower, looks) = if step.link {
-            (Vec::new(), self.parent_dir_attributes(below, &step.destination).await?)
+            (Vec::new(), self.parent_dir_attributes(below.clone(), &step.destination).await?)
         } else {
-            (below, HashMap::new())
+            (below.clone(), HashMap::new())
         };
-        let tree = Arc::new(ConfinedRoot::new(self.shared.worker.mount(lower, Some(&draft)).await?));
         let to = CopyDestination {
             path: PathBuf::from(&step.destination),
             directory: step.directory,
@@ -183,14 +199,17 @@ impl<W: BuildBackend> GraphSolver<W> {
             latest: self.request.source_date_epoch,
             ..CopyDestination::default()
         };
+        if let Some(patch) = self.patch(id, step, parent, &to).await? {
+            return Ok(Some(patch));
+        }
+
+        let draft = self.shared.worker.draft(&below).await?;
+        let tree = Arc::new(ConfinedRoot::new(self.shared.worker.mount(lower, Some(&draft)).await?));
         let mut left = Vec::new();
         if !step.sources.is_empty() {
             let (from, _, _) = self.open(&step.from).await?;
             let from = Arc::new(from);
-            let lasting = match &step.from {
-                FileOrigin::Context(name) => self.contexts.get(name.as_deref())?.lasting,
-                FileOrigin::Tree(_) => false,
-            };
+            let lasting = self.is_lasting(&step.from)?;
             for selection in &chosen.selections {
                 let found = selection.sources;
                 // Each match may be an archive, or give the destination its kind: a directory makes it one.

@@ -6,6 +6,7 @@
 
 mod context;
 mod copy;
+mod describe;
 mod downloads;
 mod import;
 mod key;
@@ -14,6 +15,7 @@ mod mounts;
 mod no_cache;
 mod order;
 mod output;
+mod patch;
 mod repositories;
 mod run;
 mod shared;
@@ -304,8 +306,10 @@ impl<W: BuildBackend> GraphSolver<W> {
 
     /// Returns the directories of a tree, top first.
     pub(crate) fn dirs(&self, tree: &LayeredTree) -> Vec<PathBuf> {
-        let own = tree.layers();
-        let own = own.iter().rev().map(|layer| self.shared.worker.layer_path(layer));
+        let worker = &self.shared.worker;
+        let layers = tree.links().filter_map(|link| link.own.as_deref());
+        let parts = layers.flat_map(|layer| std::iter::once(layer).chain(worker.patch_base(layer)));
+        let own = parts.map(|part| worker.layer_path(part));
         own.chain(tree.base.iter().flat_map(|base| base.dirs.iter().cloned())).collect()
     }
 
@@ -338,6 +342,13 @@ impl<W: BuildBackend> GraphSolver<W> {
             Some(draft) => self.keep(draft).await?,
             None => (None, 0),
         };
+        if let Some(layer) = &own {
+            self.offer_as_base(id, &key, &parent, layer).await?;
+            self.describe_ahead(id, layer.clone());
+        }
+
+        // A patch keeps its base on the disk, so it counts with all its files against the cache's limit.
+        let size = self.patchable_files(id).map_or(size, |files| files.selection.size());
         let tree = self.record(id, key, &parent, (own, Some(size)), begun).await?;
         self.tell(BuildEvent::Done { step: self.step(id) });
         Ok(tree)
@@ -346,8 +357,8 @@ impl<W: BuildBackend> GraphSolver<W> {
     /// Merges a tree's own layers into one before there are more than the kernel can mount together.
     async fn merge_layers_if_needed(&self, tree: Arc<LayeredTree>) -> Result<Arc<LayeredTree>, BuildError> {
         let own = tree.layers();
-        let below = tree.base.as_ref().map_or(0, |base| base.dirs.len());
-        let Some(last) = tree.top.as_ref().filter(|_| own.len() > 1 && own.len() + below >= MAX_TREE_LAYERS) else {
+        let is_too_deep = self.dirs(&tree).len() >= MAX_TREE_LAYERS;
+        let Some(last) = tree.top.as_ref().filter(|_| own.len() > 1 && is_too_deep) else {
             return Ok(tree);
         };
         let draft = self.shared.worker.join(own).await?;

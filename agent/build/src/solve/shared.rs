@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::Semaphore;
 
 use super::{CacheMounts, no_cache::NoCacheReruns};
-use crate::cache::BuildCacheStore;
+use crate::cache::{BuildCacheStore, ListingStore};
 
 /// The state that all builds share.
 pub(crate) struct SharedBuilderState<W> {
@@ -15,6 +15,7 @@ pub(crate) struct SharedBuilderState<W> {
     pub scratch: PathBuf,
     pub worker: W,
     pub cache: BuildCacheStore,
+    pub listings: ListingStore,
     pub mounts: CacheMounts,
     /// Limits how many steps run at once.
     pub(super) places: Semaphore,
@@ -24,11 +25,19 @@ pub(crate) struct SharedBuilderState<W> {
 }
 
 impl<W> SharedBuilderState<W> {
-    pub(crate) fn new(worker: W, cache: BuildCacheStore, scratch: PathBuf, mounts: CacheMounts, places: usize) -> Self {
+    pub(crate) fn new(
+        worker: W,
+        cache: BuildCacheStore,
+        listings: ListingStore,
+        scratch: PathBuf,
+        mounts: CacheMounts,
+        places: usize,
+    ) -> Self {
         Self {
             scratch,
             worker,
             cache,
+            listings,
             mounts,
             places: Semaphore::new(places),
             turns: Mutex::default(),

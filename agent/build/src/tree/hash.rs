@@ -30,6 +30,9 @@ impl FileDigests for NoDigests {
     fn put(&self, _: Vec<(Stat, [u8; 32])>) {}
 }
 
+/// The digests of the files' contents, by their indices in a selection.
+pub(crate) type ContentDigests = HashMap<usize, [u8; 32]>;
+
 /// Large files are read in pieces of this size, several of them concurrently.
 const HASH_CHUNK_BYTES: u64 = 8 << 20;
 
@@ -43,14 +46,13 @@ struct HashedChunk {
 /// Returns the digest of a selection, in hexadecimal. With `owners`, it includes the files' owners.
 ///
 /// # Errors
-/// If a file cannot be read.
+/// If a symbolic link cannot be read.
 pub(crate) fn digest(
     root: &ConfinedRoot,
     items: &[SelectedItem],
     owners: bool,
-    known: &dyn FileDigests,
+    files: &ContentDigests,
 ) -> Result<String, BuildError> {
-    let files = contents(root, items, known)?;
     let mut hasher = Sha256::new();
     for (at, item) in items.iter().enumerate() {
         let mut put = |bytes: &[u8]| {
@@ -90,11 +92,15 @@ pub(super) fn read_link(root: &ConfinedRoot, item: &SelectedItem) -> Result<Vec<
     Ok(rustix::fs::readlinkat(&link, "", Vec::new()).map_err(|error| fail(error.into()))?.into_bytes())
 }
 
-fn contents(
+/// Returns the digests of the files among the items; reads those that are not known.
+///
+/// # Errors
+/// If a file cannot be read.
+pub(crate) fn content_digests(
     root: &ConfinedRoot,
     items: &[SelectedItem],
     known: &dyn FileDigests,
-) -> Result<HashMap<usize, [u8; 32]>, BuildError> {
+) -> Result<ContentDigests, BuildError> {
     let mut digests = HashMap::new();
     let mut pieces = Vec::new();
     for (at, item) in items.iter().enumerate().filter(|(_, item)| item.kind == SelectedFileKind::File) {

@@ -4,7 +4,9 @@
 mod copy;
 mod descent;
 mod hash;
+mod listing;
 mod mode;
+mod patch;
 mod pattern;
 mod root;
 mod select;
@@ -13,8 +15,10 @@ mod users;
 
 pub(crate) use copy::{CopyDestination, copy, make_dirs, write_file, write_inline};
 pub(crate) use descent::DirWalker;
-pub(crate) use hash::{FileDigests, NoDigests, digest};
+pub(crate) use hash::{FileDigests, NoDigests, content_digests, digest};
+pub(crate) use listing::CopyListing;
 pub(crate) use mode::ModeChange;
+pub(crate) use patch::{CopyPatch, can_be_patched};
 pub(crate) use root::{ConfinedRoot, cleaned, names};
 pub(crate) use select::{FileSelection, SelectOptions, select, subtree};
 pub(crate) use share::share;

@@ -78,6 +78,12 @@ pub(crate) struct FileSelection {
 }
 
 impl FileSelection {
+    /// Returns the total size of the regular files in bytes.
+    pub(crate) fn size(&self) -> u64 {
+        let files = self.items.iter().filter(|item| item.kind == SelectedFileKind::File);
+        files.map(|item| u64::try_from(item.stat.st_size).unwrap_or(0)).sum()
+    }
+
     /// Splits the selection into its sources, as if each had been requested alone.
     pub(crate) fn split(&self) -> Vec<Self> {
         let ends = self.starts.iter().skip(1).copied().chain([self.items.len()]);

@@ -174,6 +174,15 @@ impl BuildBackend for BuildWorker {
         self.images().new_build_layer(lower.first().cloned()).await.map(EngineDraftLayer).map_err(engine_error)
     }
 
+    async fn draft_patch(&self, lower: &[PathBuf], base: &str) -> Result<EngineDraftLayer, BuildError> {
+        let patch = self.images().new_build_patch(lower.first().cloned(), base.to_owned()).await;
+        patch.map(EngineDraftLayer).map_err(engine_error)
+    }
+
+    fn patch_base<'n>(&self, name: &'n str) -> Option<&'n str> {
+        hoist_image::patch_base(name)
+    }
+
     async fn join(&self, layers: Vec<String>) -> Result<EngineDraftLayer, BuildError> {
         self.images().join_build_layers(layers).await.map(EngineDraftLayer).map_err(engine_error)
     }

@@ -4,10 +4,11 @@
 //! not followed and nothing outside the root is opened, so it is safe for trees that change while they are read.
 
 mod holes;
+mod patched;
 mod walk;
 
 use std::io::{self, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use fs_err as fs;
@@ -76,6 +77,26 @@ fn write(
     let mut writer = TarWriter::new(writer);
     walk::ArchiveWalker::new(options, &mut writer).tree(root, path)?;
     writer.finish().map(drop).map_err(ArchiveError::Write)
+}
+
+/// Writes a layer, or a patch merged with its base. Returns the total size of the files.
+pub(crate) fn archive_layer(
+    root: &OwnedFd,
+    base: Option<&OwnedFd>,
+    writer: &mut dyn Write,
+) -> Result<u64, ArchiveError> {
+    let options = ArchiveOptions { whiteouts: true, ..ArchiveOptions::default() };
+    let mut writer = TarWriter::new(writer);
+
+    let mut walker = walk::ArchiveWalker::new(&options, &mut writer);
+    match base {
+        Some(base) => walker.patched(root, base, b"")?,
+        None => walker.tree(root.as_fd(), Path::new(""))?,
+    }
+    let size = walker.file_bytes;
+
+    writer.finish().map_err(ArchiveError::Write)?;
+    Ok(size)
 }
 
 /// Returns the total size of the files below a directory; a file with several links counts once.

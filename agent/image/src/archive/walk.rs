@@ -85,14 +85,16 @@ pub(super) struct ArchiveWalker<'a, W> {
     options: &'a ArchiveOptions,
     writer: &'a mut TarWriter<W>,
     links: HashMap<(u64, u64), Vec<u8>>,
+    /// The total size of the files that were written.
+    pub(super) file_bytes: u64,
 }
 
 impl<'a, W: Write> ArchiveWalker<'a, W> {
     pub(super) fn new(options: &'a ArchiveOptions, writer: &'a mut TarWriter<W>) -> ArchiveWalker<'a, W> {
-        ArchiveWalker { options, writer, links: HashMap::new() }
+        ArchiveWalker { options, writer, links: HashMap::new(), file_bytes: 0 }
     }
 
-    pub(super) fn tree(mut self, root: BorrowedFd<'_>, path: &Path) -> Result<(), ArchiveError> {
+    pub(super) fn tree(&mut self, root: BorrowedFd<'_>, path: &Path) -> Result<(), ArchiveError> {
         let path = path.as_os_str().as_bytes();
         let safe = SafeRoot::new(root);
         let fail = |action| move |source: io::Error| ArchiveError::Read { action, path: lossy(path), source };
@@ -109,7 +111,18 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         if !self.options.without_root {
             self.directory(&dir, &stat, &name)?;
         }
-        let mut way = DirectoryStack::from(level(dir, name)?);
+        self.descend(level(dir, name)?)
+    }
+
+    /// Writes one child and everything below it.
+    pub(super) fn subtree(&mut self, parent: BorrowedFd<'_>, child: &CStr, name: Vec<u8>) -> Result<(), ArchiveError> {
+        self.child(parent, child, name)?.map_or(Ok(()), |directory| self.descend(directory))
+    }
+
+    /// Writes everything below a directory.
+    fn descend(&mut self, top: WalkDirectory) -> Result<(), ArchiveError> {
+        let path = lossy(&top.name);
+        let mut way = DirectoryStack::from(top);
         while let Some(level) = way.open.back_mut() {
             let moved = if let Some(child) = level.left.pop() {
                 let name = join(&level.name, child.to_bytes());
@@ -120,7 +133,7 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
             } else {
                 way.up()
             };
-            moved.map_err(|e| fail("walk through")(e.into()))?;
+            moved.map_err(|e| ArchiveError::Read { action: "walk through", path: path.clone(), source: e.into() })?;
         }
         Ok(())
     }
@@ -132,10 +145,8 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         child: &CStr,
         name: Vec<u8>,
     ) -> Result<Option<WalkDirectory>, ArchiveError> {
-        let fail = |action| {
-            let path = lossy(&name);
-            move |e: Errno| ArchiveError::Read { action, path, source: e.into() }
-        };
+        let path = &name;
+        let fail = |action| move |e: Errno| ArchiveError::Read { action, path: lossy(path), source: e.into() };
         let stat = match rustix::fs::statat(parent, child, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
             // The file was removed in the meantime.
@@ -233,6 +244,7 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         own(&mut entry, &file);
         entry.size = u64::try_from(stat.st_size).unwrap_or(0);
         entry.xattrs = self.xattrs(&file, &name)?;
+        self.file_bytes += entry.size;
 
         let file = std::fs::File::from(file);
         if self.options.keeps_holes && stat.st_blocks.saturating_mul(512) < stat.st_size {
@@ -247,12 +259,23 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
     }
 
     fn directory(&mut self, dir: &OwnedFd, stat: &Stat, name: &[u8]) -> Result<(), ArchiveError> {
+        self.directory_entry(dir, stat, name, self.options.whiteouts && is_opaque(dir))
+    }
+
+    /// Writes a directory, and with `opaque` the mark that it hides the contents of lower layers.
+    pub(super) fn directory_entry(
+        &mut self,
+        dir: &OwnedFd,
+        stat: &Stat,
+        name: &[u8],
+        opaque: bool,
+    ) -> Result<(), ArchiveError> {
         let shown: &[u8] = if name.is_empty() { b"./" } else { name };
         let mut entry = describe(shown, TarEntryKind::Directory, stat);
         own(&mut entry, dir);
         entry.xattrs = self.xattrs(dir, name)?;
         self.writer.append(&entry, &mut io::empty()).map_err(ArchiveError::Write)?;
-        if self.options.whiteouts && is_opaque(dir) {
+        if opaque {
             let mark = TarEntry {
                 mode: 0o600,
                 mtime: entry.mtime,
@@ -346,20 +369,27 @@ fn measure(
 }
 
 fn level(dir: OwnedFd, name: Vec<u8>) -> Result<WalkDirectory, ArchiveError> {
-    let fail = |e: Errno| ArchiveError::Read { action: "list", path: lossy(&name), source: e.into() };
-    let mut left = Vec::new();
-    for entry in Dir::read_from(&dir).map_err(fail)? {
-        let entry = entry.map_err(fail)?;
-        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
-            left.push(entry.file_name().to_owned());
-        }
-    }
-    // Names are taken from the end, so that the archive is sorted by name, whatever the file system's order is.
-    left.sort_by(|a, b| b.cmp(a));
+    let mut left = list_names(&dir, &name)?;
+    // Names are taken from the end.
+    left.reverse();
     Ok(WalkDirectory { dir, name, left })
 }
 
-fn join(parent: &[u8], name: &[u8]) -> Vec<u8> {
+/// Returns the names in a directory, sorted so that the archive does not depend on the file system's order.
+pub(super) fn list_names(dir: &OwnedFd, name: &[u8]) -> Result<Vec<CString>, ArchiveError> {
+    let fail = |e: Errno| ArchiveError::Read { action: "list", path: lossy(name), source: e.into() };
+    let mut names = Vec::new();
+    for entry in Dir::read_from(dir).map_err(fail)? {
+        let entry = entry.map_err(fail)?;
+        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
+            names.push(entry.file_name().to_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+pub(super) fn join(parent: &[u8], name: &[u8]) -> Vec<u8> {
     if parent.is_empty() || parent.ends_with(b"/") { [parent, name].concat() } else { [parent, b"/", name].concat() }
 }
 

@@ -171,9 +171,10 @@ impl ImageStore {
                 return Ok(known.clone());
             }
         }
-        let (path, writer, pins) = (self.inner.dirs.layer(name), self.inner.blobs.writer()?, self.inner.pins.clone());
+        let (paths, writer, pins) = (self.inner.dirs.paths(name), self.inner.blobs.writer()?, self.inner.pins.clone());
         let (digest, size, pin) = blocking(move || {
-            compress(compression, level, writer, |mut out| write_layer(&path, &mut out))?.finish_pinned(&pins)
+            compress(compression, level, writer, |mut out| write_layer(&paths, &mut out).map(drop))?
+                .finish_pinned(&pins)
         })
         .await?;
         let descriptor = Descriptor::new(compression.media_type(), digest.clone(), size);

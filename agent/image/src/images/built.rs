@@ -15,9 +15,9 @@ use hoist_toolbox::json;
 use super::export::archive_error;
 use super::layers::RequiredLayer;
 use super::{Image, ImageStore, blocking};
-use crate::archive::{ArchiveOptions, archive, tree_size};
+use crate::archive::{archive_layer, tree_size};
 use crate::overlay::{OverlayDirs, mount_detached};
-use crate::store::{LayerRecord, NewLayer, chain_ids, merge};
+use crate::store::{LayerDirs, LayerPaths, LayerRecord, NewLayer, chain_ids, layer_parts, merge};
 use crate::unpack::{UnpackOptions, remove_tree, unpack};
 
 /// The directory of a new layer. It is removed when this value is dropped, unless the layer is kept.
@@ -43,6 +43,17 @@ impl Drop for OverlayWorkDir {
 }
 
 impl BuildLayer {
+    fn prepare(dirs: &LayerDirs, new: NewLayer, below: Option<PathBuf>) -> Result<BuildLayer, Error> {
+        let work = dirs.work(new.name());
+        fs::create_dir_all(&work).map_err(|e| Error::io("create", &work, e))?;
+
+        let layer = BuildLayer { new, _work: OverlayWorkDir(work) };
+        if let Some(below) = below {
+            dirs.fix_implicit_dirs(&layer.path(), &[Vec::new()], &[below])?;
+        }
+        Ok(layer)
+    }
+
     /// Returns the name under which the layer can be found.
     pub fn name(&self) -> &str {
         self.new.name()
@@ -104,27 +115,25 @@ impl ImageStore {
     #[hoist_toolbox::boxed]
     pub async fn new_build_layer(&self, below: Option<PathBuf>) -> Result<BuildLayer, Error> {
         let dirs = Arc::clone(&self.inner.dirs);
-        blocking(move || {
-            let new = dirs.create()?;
-            let work = dirs.work(new.name());
-            fs::create_dir_all(&work).map_err(|e| Error::io("create", &work, e))?;
-            let layer = BuildLayer { new, _work: OverlayWorkDir(work) };
-            if let Some(below) = below {
-                dirs.fix_implicit_dirs(&layer.path(), &[Vec::new()], &[below])?;
-            }
-            Ok(layer)
-        })
-        .await
+        blocking(move || BuildLayer::prepare(&dirs, dirs.create()?, below)).await
+    }
+
+    /// Like [`ImageStore::new_build_layer`], for a layer that has the files of `base` except where its own directory
+    /// differs. `base` must be kept at this time and not be a patch; it then stays as long as the new layer does.
+    #[hoist_toolbox::boxed]
+    pub async fn new_build_patch(&self, below: Option<PathBuf>, base: String) -> Result<BuildLayer, Error> {
+        let dirs = Arc::clone(&self.inner.dirs);
+        blocking(move || BuildLayer::prepare(&dirs, dirs.create_patch(&base)?, below)).await
     }
 
     /// Merges several layers, oldest first, into a single one.
     #[hoist_toolbox::boxed]
     pub async fn join_build_layers(&self, names: Vec<String>) -> Result<BuildLayer, Error> {
-        let paths: Vec<PathBuf> = names.iter().map(|name| self.inner.dirs.layer(name)).collect();
+        let paths = self.inner.dirs.stack(names.iter().rev().map(String::as_str));
         let joined = self.new_build_layer(None).await?;
         blocking(move || {
             let into = joined.path();
-            paths.iter().try_for_each(|layer| merge(layer, &into))?;
+            paths.iter().rev().try_for_each(|layer| merge(layer, &into))?;
             Ok(joined)
         })
         .await
@@ -147,9 +156,9 @@ impl ImageStore {
     #[hoist_toolbox::boxed]
     pub async fn release_build_layers(&self, names: &[String]) -> Result<u64, Error> {
         let mut freed = 0;
-        let state = self.inner.state.view();
+        let of_images = self.build_layers_of_images();
         for name in names {
-            if !state.layers.values().any(|layer| layer.dir == *name) {
+            if !of_images.contains(name) {
                 let path = self.inner.dirs.layer(name);
                 freed += blocking(move || Ok(tree_size(&path).unwrap_or(0))).await?;
             }
@@ -166,7 +175,7 @@ impl ImageStore {
 
     /// Returns the layers that images use.
     pub fn build_layers_of_images(&self) -> std::collections::HashSet<String> {
-        self.inner.state.view().layers.values().map(|layer| layer.dir.clone()).collect()
+        self.inner.state.view().layers.values().flat_map(|layer| layer_parts(&layer.dir)).map(str::to_owned).collect()
     }
 
     /// Returns the directory of a layer.
@@ -199,11 +208,11 @@ impl ImageStore {
     /// Computes the properties of a layer's archive without writing it.
     #[hoist_toolbox::boxed]
     pub async fn describe_layer(&self, name: &str) -> Result<LayerArchive, Error> {
-        let path = self.inner.dirs.layer(name);
+        let paths = self.inner.dirs.paths(name);
         blocking(move || {
             let mut count = CountingHasher { hasher: DigestHasher::new(Algorithm::Sha256), size: 0 };
-            write_layer(&path, &mut count)?;
-            Ok(LayerArchive { diff_id: count.hasher.finish(), size: count.size, files: tree_size(&path)? })
+            let files = write_layer(&paths, &mut count)?;
+            Ok(LayerArchive { diff_id: count.hasher.finish(), size: count.size, files })
         })
         .await
     }
@@ -323,11 +332,11 @@ impl ImageStore {
     /// Copies a layer to a new directory.
     async fn duplicate_layer(&self, name: &str) -> Result<NewLayer, Error> {
         let dirs = Arc::clone(&self.inner.dirs);
-        let from = dirs.layer(name);
+        let from = dirs.paths(name);
         blocking(move || {
             let new = dirs.create()?;
             let root = fs::File::open(new.path()).map_err(|e| Error::io("open", new.path(), e))?;
-            let (reader, mut writer) = io::pipe().map_err(|e| Error::io("copy layer", &from, e))?;
+            let (reader, mut writer) = io::pipe().map_err(|e| Error::io("copy layer", &from.own, e))?;
             std::thread::scope(|scope| {
                 let sender = scope.spawn(move || {
                     let written = write_layer(&from, &mut writer);
@@ -356,10 +365,10 @@ impl ImageStore {
             if layer.blob.digest != layer.diff_id || self.inner.blobs.size(&layer.blob.digest).is_some() {
                 continue;
             }
-            let (mut writer, path) = (self.inner.blobs.writer()?, self.inner.dirs.layer(&layer.dir));
+            let (mut writer, paths) = (self.inner.blobs.writer()?, self.inner.dirs.paths(&layer.dir));
             let (all, expected, what) = (self.inner.pins.clone(), layer.diff_id.clone(), layer.dir.clone());
             let (actual, _, pin) = blocking(move || {
-                write_layer(&path, &mut writer)?;
+                write_layer(&paths, &mut writer)?;
                 writer.finish_pinned(&all)
             })
             .await?;
@@ -372,14 +381,18 @@ impl ImageStore {
     }
 }
 
-/// Writes the archive of a layer; the same directory always results in the same archive.
-pub(super) fn write_layer(path: &Path, out: &mut impl Write) -> Result<(), Error> {
-    let root = fs::File::open(path).map_err(|e| Error::io("open", path, e))?;
-    let options = ArchiveOptions { whiteouts: true, ..ArchiveOptions::default() };
-    let what = format!("layer directory {}", path.display());
-    let out = io::BufWriter::with_capacity(super::export::WRITE_BUFFER_BYTES, out);
-    let mut out = archive(root.file().as_fd(), Path::new(""), &options, out).map_err(|e| archive_error(&what, e))?;
-    out.flush().map_err(|e| Error::io("write the archive of", path, e))
+/// Writes the archive of a layer; the same files always result in the same archive. Returns their total size.
+pub(super) fn write_layer(paths: &LayerPaths, out: &mut impl Write) -> Result<u64, Error> {
+    let open = |path: &Path| std::fs::File::open(path).map(OwnedFd::from).map_err(|e| Error::io("open", path, e));
+    let root = open(&paths.own)?;
+    let base = paths.base.as_deref().map(open).transpose()?;
+
+    let what = format!("layer directory {}", paths.own.display());
+    let mut out = io::BufWriter::with_capacity(super::export::WRITE_BUFFER_BYTES, out);
+    let size = archive_layer(&root, base.as_ref(), &mut out).map_err(|e| archive_error(&what, e))?;
+    out.flush().map_err(|e| Error::io("write the archive of", &paths.own, e))?;
+
+    Ok(size)
 }
 
 struct CountingHasher {

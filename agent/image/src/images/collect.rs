@@ -11,7 +11,7 @@ use hoist_oci::Digest;
 use hoist_registry::Error;
 
 use super::{ImageStore, blocking};
-use crate::store::StoreRecords;
+use crate::store::{LayerDirs, StoreRecords, layer_parts, patch_base};
 
 /// Returns the blobs that the records refer to.
 pub(super) fn blobs_of(state: &StoreRecords) -> HashSet<Digest> {
@@ -32,6 +32,16 @@ pub(super) fn blobs_of(state: &StoreRecords) -> HashSet<Digest> {
     blobs
 }
 
+/// Discards unused layers, except the bases of the patches that remain. A build holds a base until its patch exists, so
+/// the patches are listed after the holds were read.
+fn discard_layers(dirs: &LayerDirs, unused: HashSet<String>) -> Result<(), Error> {
+    let (present, _) = dirs.list()?;
+    let remaining = present.iter().filter(|dir| !unused.contains(*dir));
+    let bases: HashSet<&str> = remaining.filter_map(|dir| patch_base(dir)).collect();
+
+    unused.iter().filter(|dir| !bases.contains(dir.as_str())).try_for_each(|dir| dirs.discard(&dirs.layer(dir)))
+}
+
 impl ImageStore {
     /// Removes unused layers and blobs; returns their total size in bytes.
     pub(crate) async fn collect(&self) -> Result<u64, Error> {
@@ -47,7 +57,8 @@ impl ImageStore {
             .update(|state| {
                 // Listed again, as more layers may have been recorded by now.
                 let present: HashSet<String> = dirs.list()?.0.into_iter().collect();
-                state.drop_untrusted(epoch, |dir| present.contains(dir), |digest| blobs.size(digest).is_some());
+                let is_complete = |dir: &str| layer_parts(dir).all(|part| present.contains(part));
+                state.drop_untrusted(epoch, is_complete, |digest| blobs.size(digest).is_some());
                 let mut needed: BTreeSet<Digest> =
                     state.images.values().flat_map(|i| i.chain.iter().cloned()).collect();
                 needed.extend(state.indexes.values().flat_map(|i| &i.members).flat_map(|m| m.chain.iter().cloned()));
@@ -68,11 +79,8 @@ impl ImageStore {
             })
             .await?;
         let known: HashSet<&str> = state.layers.values().map(|l| l.dir.as_str()).collect();
-        for dir in &layer_dirs {
-            if !known.contains(dir.as_str()) && !held.contains(dir) {
-                dirs.discard(&dirs.layer(dir))?;
-            }
-        }
+        layer_dirs.retain(|dir| !known.contains(dir.as_str()) && !held.contains(dir));
+        discard_layers(dirs, layer_dirs.into_iter().collect())?;
         let images = self.clone();
         let freed = freed + blocking(move || Ok(images.remove_unused_blobs(&images.inner.blobs.list()?))).await?;
         self.forget_configs(|id| state.images.contains_key(id));

@@ -222,12 +222,8 @@ impl LayerTask {
             && let Some(parent) = &self.parent
         {
             let state = inner.state.view();
-            let below = state
-                .lineage(parent)
-                .unwrap_or_default()
-                .into_iter()
-                .map(|(_, l)| inner.dirs.layer(&l.dir))
-                .collect::<Vec<_>>();
+            let lineage = state.lineage(parent).unwrap_or_default();
+            let below = inner.dirs.stack(lineage.iter().map(|(_, layer)| layer.dir.as_str()));
             let (dirs, path) = (Arc::clone(&inner.dirs), layer.path());
             blocking(move || dirs.fix_implicit_dirs(&path, &unpacked.implicit_dirs, &below)).await?;
         }

@@ -106,7 +106,7 @@ impl ImageStore {
             manifest: record.manifest.clone(),
             last_tagged: record.last_tagged,
             parent: record.parent.clone(),
-            layer_dirs: layers.iter().rev().map(|l| self.inner.dirs.layer(&l.dir)).collect(),
+            layer_dirs: self.inner.dirs.stack(layers.iter().rev().map(|layer| layer.dir.as_str())),
             config,
         })
     }

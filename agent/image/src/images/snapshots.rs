@@ -16,7 +16,7 @@ use super::export::WRITE_BUFFER_BYTES;
 use super::{ImageStore, Snapshot, blocking};
 use crate::overlay::{OverlayDirs, mount_detached};
 use crate::quota;
-use crate::store::{LayerDirs, sync_tree};
+use crate::store::{LayerDirs, LayerPaths, sync_tree};
 use crate::unpack::{UnpackOptions, unpack};
 
 impl ImageStore {
@@ -101,7 +101,7 @@ impl ImageStore {
         let upper = self.find_snapshot(container_id)?.upper;
         blocking(move || {
             let mut out = fs::File::create(&file).map_err(|e| Error::io("create", &file, e))?;
-            write_layer(&upper, &mut out)
+            write_layer(&LayerPaths { own: upper, base: None }, &mut out).map(drop)
         })
         .await
     }
@@ -180,7 +180,7 @@ impl ImageStore {
     pub(super) fn layer_paths(&self, top: &Digest) -> Result<Vec<PathBuf>, Error> {
         let state = self.inner.state.view();
         let lineage = state.lineage(top).ok_or_else(|| Error::invalid(format!("layer {}", top.short()), "is gone"))?;
-        Ok(lineage.into_iter().map(|(_, layer)| self.inner.dirs.layer(&layer.dir)).collect())
+        Ok(self.inner.dirs.stack(lineage.iter().map(|(_, layer)| layer.dir.as_str())))
     }
 
     /// Removes a container's directories; succeeds if there are none.

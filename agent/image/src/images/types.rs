@@ -105,7 +105,7 @@ pub struct Image {
     pub last_tagged: Option<Timestamp>,
     /// The parent image, from which this image was committed.
     pub parent: Option<ImageId>,
-    /// The layer directories, top first, as overlay mounts expect them.
+    /// The layer directories, top first, as overlay mounts expect them. A built layer may have two.
     pub layer_dirs: Vec<PathBuf>,
 }
 

@@ -8,6 +8,7 @@ use hoist_toolbox::json;
 
 use super::durable::MountEpoch;
 use super::layers::{LayerDirs, names};
+use super::patches::layer_parts;
 
 impl LayerDirs {
     fn mark(&self, name: &str) -> PathBuf {
@@ -44,7 +45,7 @@ impl LayerDirs {
         for name in self.held()? {
             let text = fs::read(self.mark(&name)).map_err(|e| Error::io("read", self.mark(&name), e))?;
             let trusted = text.is_empty() || json::from_slice::<MountEpoch>(&text).is_ok_and(|then| then == *epoch);
-            if !trusted || !self.layer(&name).is_dir() {
+            if !trusted || !layer_parts(&name).all(|part| self.layer(part).is_dir()) {
                 self.release(&name)?;
             }
         }

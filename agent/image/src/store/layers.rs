@@ -15,6 +15,7 @@ use hoist_toolbox::ids::RecordedOwner;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
+use super::patches::{own_name, patch_base, patch_name};
 use super::spread_subdirectories;
 use crate::unpack::{SafeRoot, remove_tree};
 
@@ -44,7 +45,7 @@ impl LayerDirs {
     /// Opens the directories and creates missing ones.
     pub(crate) fn open(root: PathBuf) -> Result<LayerDirs, Error> {
         // Images contain setuid programs, which other users of the machine must not be able to reach.
-        for sub in ["", "l", "c", "held", "work", "trash"] {
+        for sub in ["", "l", "p", "c", "held", "work", "trash"] {
             let dir = root.join(sub);
             fs::create_dir_all(&dir).map_err(|e| Error::io("create", &dir, e))?;
             fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o700))
@@ -56,12 +57,12 @@ impl LayerDirs {
         for name in names(&work)? {
             remove_tree(dir.file().as_fd(), name.as_bytes()).map_err(|e| Error::io("remove", work.join(&name), e))?;
         }
-        for sub in ["l", "c"] {
+        for sub in ["l", "p", "c"] {
             spread_subdirectories(&root.join(sub));
         }
         // Directories in the trash get their names from the same counter.
-        let taken = [names(&root.join("l"))?, names(&root.join("trash"))?].concat();
-        let highest = taken.iter().filter_map(|n| u64::from_str_radix(n, 36).ok()).max().unwrap_or(0);
+        let taken = [names(&root.join("l"))?, names(&root.join("p"))?, names(&root.join("trash"))?].concat();
+        let highest = taken.iter().filter_map(|n| u64::from_str_radix(own_name(n), 36).ok()).max().unwrap_or(0);
         Ok(LayerDirs {
             root,
             next: AtomicU64::new(highest + 1),
@@ -72,7 +73,7 @@ impl LayerDirs {
 
     /// Makes sure that new directories do not get a name from the records, even if the files for that name are gone.
     pub(crate) fn reserve_names<'n>(&self, recorded: impl Iterator<Item = &'n str>) {
-        let highest = recorded.filter_map(|name| u64::from_str_radix(name, 36).ok()).max().unwrap_or(0);
+        let highest = recorded.filter_map(|name| u64::from_str_radix(own_name(name), 36).ok()).max().unwrap_or(0);
         self.next.fetch_max(highest + 1, Ordering::Relaxed);
     }
 
@@ -81,9 +82,9 @@ impl LayerDirs {
         &self.root
     }
 
-    /// Returns the directory of a layer.
+    /// Returns the directory of a layer. That of a patch has only a part of the layer's files.
     pub(crate) fn layer(&self, name: &str) -> PathBuf {
-        self.root.join("l").join(name)
+        self.root.join(if patch_base(name).is_some() { "p" } else { "l" }).join(name)
     }
 
     /// Returns overlayfs' work directory while a layer is being filled.
@@ -98,7 +99,16 @@ impl LayerDirs {
 
     /// Creates an empty layer directory. It counts as a leftover until a record names it.
     pub(crate) fn create(self: &Arc<Self>) -> Result<NewLayer, Error> {
-        let name = base36(self.next.fetch_add(1, Ordering::Relaxed));
+        self.create_named(base36(self.next.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    /// Like [`LayerDirs::create`], for a patch on `base`.
+    pub(crate) fn create_patch(self: &Arc<Self>, base: &str) -> Result<NewLayer, Error> {
+        let own = base36(self.next.fetch_add(1, Ordering::Relaxed));
+        self.create_named(patch_name(&own, base))
+    }
+
+    fn create_named(self: &Arc<Self>, name: String) -> Result<NewLayer, Error> {
         let path = self.layer(&name);
         // Register the name before the directory exists: a concurrent collection removes directories that are neither
         // recorded nor being filled.
@@ -117,7 +127,8 @@ impl LayerDirs {
 
     /// Returns the existing layer directories and container directories.
     pub(crate) fn list(&self) -> Result<(Vec<String>, Vec<String>), Error> {
-        Ok((names(&self.root.join("l"))?, names(&self.root.join("c"))?))
+        let layers = [names(&self.root.join("l"))?, names(&self.root.join("p"))?].concat();
+        Ok((layers, names(&self.root.join("c"))?))
     }
 
     /// Returns the directory names of the layers that containers use.
