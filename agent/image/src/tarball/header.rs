@@ -76,11 +76,16 @@ pub(super) fn checksums(block: &HeaderBlock) -> (i64, i64) {
 /// Writes `value` in octal with a final NUL; false if it does not fit.
 pub(super) fn put_octal(field: &mut [u8], value: u64) -> bool {
     let width = field.len() - 1;
-    let text = format!("{value:0width$o}");
-    if text.len() > width {
+    let digits = (u64::BITS - value.leading_zeros()).div_ceil(3);
+    if digits as usize > width {
         return false;
     }
-    field[..width].copy_from_slice(text.as_bytes());
+
+    let mut rest = value;
+    for digit in field[..width].iter_mut().rev() {
+        *digit = b'0' + (rest % 8) as u8;
+        rest /= 8;
+    }
     field[width] = 0;
     true
 }

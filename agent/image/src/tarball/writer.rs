@@ -146,9 +146,11 @@ fn fill(block: &mut HeaderBlock, entry: &TarEntry, size: u64, records: &mut Vec<
 
 /// Writes the checksum in the form that all readers accept: six digits, NUL, blank.
 fn seal(block: &mut HeaderBlock) {
-    let (sum, _) = header::checksums(block);
-    let text = format!("{sum:06o}\0 ");
-    block[header::CHECKSUM_FIELD].copy_from_slice(text.as_bytes());
+    // The field counts as blanks in its own sum.
+    block[header::CHECKSUM_FIELD].fill(b' ');
+    let sum: u64 = block.iter().map(|byte| u64::from(*byte)).sum();
+
+    header::put_octal(&mut block[header::CHECKSUM_FIELD][..7], sum);
 }
 
 fn base_name(path: &[u8]) -> &[u8] {
@@ -190,6 +192,17 @@ mod tests {
                 (e, Vec::new())
             }
         }
+    }
+
+    #[test]
+    fn header_numbers_are_octal_with_leading_zeros() {
+        let mut writer = TarWriter::new(Vec::new());
+        writer.append(&TarEntry::new(b"f".as_slice(), TarEntryKind::File, 0o644), &mut io::empty()).unwrap();
+        let block: HeaderBlock = writer.finish().unwrap()[..TAR_BLOCK_BYTES].try_into().unwrap();
+
+        let (sum, _) = header::checksums(&block);
+        assert_eq!(&block[header::MODE_FIELD], b"0000644\0");
+        assert_eq!(&block[header::CHECKSUM_FIELD], format!("{sum:06o}\0 ").as_bytes());
     }
 
     proptest! {
