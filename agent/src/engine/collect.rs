@@ -5,6 +5,7 @@
 //! that name.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{MutexGuard, PoisonError},
@@ -110,9 +111,16 @@ impl EngineMachine {
             tasks.filter_map(|task| Some((task.status.container_id.clone()?, task.clone()))).collect()
         };
 
-        let engine = self.inner.engine.clone();
+        let machine = self.clone();
         let retain = move || {
-            engine.retain_task_logs(|id| listed.contains_key(id), |id| describe_log(id, listed.get(id.as_str())?));
+            // There may be many, and they are only needed if a finished job's container was removed for its image.
+            let of_archived_tasks = LazyCell::new(|| {
+                let known = machine.inner.records.lock_state();
+                known.assigned.kept.values().cloned().collect::<BTreeSet<String>>()
+            });
+
+            let is_listed = |id: &str| listed.contains_key(id) || of_archived_tasks.contains(id);
+            machine.inner.engine.retain_task_logs(is_listed, |id| describe_log(id, listed.get(id.as_str())?));
         };
         blocking(retain).await;
     }
