@@ -123,8 +123,7 @@ fn later_backups_keep_writes_through_mmap(mount: impl FnOnce(&Path) -> TestDisk)
 
     // The kernel may have written the page back meanwhile, as it does for a clone.
     let is_hidden = host.in_volume("stat -c '%y %z' mapped") == times;
-    println!("the write has kept the times: {is_hidden}");
-    assert_eq!(host.back_up(), if is_hidden { 0 } else { 6 });
+    assert_eq!(host.back_up(), if is_hidden { 0 } else { 6 }, "the write has kept the times: {is_hidden}");
     assert_eq!(host.back_up(), 7);
 }
 
