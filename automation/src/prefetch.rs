@@ -22,7 +22,10 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) async fn run(leader: &Leader) {
     let mut asked: HashMap<(NodeId, String), Instant> = HashMap::new();
     loop {
-        leader.wait_for(waits_for_resources).await;
+        // That search would look at all finished jobs, every second.
+        if leader.view(first_jobs).is_empty() {
+            leader.wait_for(waits_for_resources).await;
+        }
         tokio::time::sleep(PASS_INTERVAL).await;
         asked.retain(|_, at| at.elapsed() < REPEAT_INTERVAL);
         // One image at a time, which leaves the other download slots to tasks that are starting.
@@ -65,7 +68,7 @@ fn first_jobs(tables: &Tables) -> Vec<Arc<Job>> {
     let order =
         |job: &Job| (job.status.expected.is_none(), job.status.expected, -i64::from(job.spec.priority), job.number);
     let mut first: HashMap<&str, &Arc<Job>> = HashMap::new();
-    for job in tables.open_jobs().filter(|job| waits_for_resources(job)) {
+    for job in tables.job_index().waiting().map(|run| run.first).filter(|job| waits_for_resources(job)) {
         let known = first.entry(&job.spec.container.image).or_insert(job);
         if order(job) < order(known) {
             *known = job;

@@ -16,7 +16,7 @@ use super::Findings;
 type Runs<'a> = BTreeMap<u64, Vec<&'a Job>>;
 
 pub(super) fn find(tables: &Tables, now: Timestamp, findings: &mut Findings) {
-    for job in tables.open_jobs().filter(|job| job.status.state == JobState::Running) {
+    for job in tables.job_index().running() {
         let Some(since) = job.status.idle_since else { continue };
         let name = job.label();
         findings

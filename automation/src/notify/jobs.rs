@@ -1,6 +1,6 @@
 //! The events of jobs: mail for their owners, and messages to channels with the topic `job`. An array counts as one job.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use hoist_proto::{
     clock::Timestamp,
@@ -18,11 +18,15 @@ pub(super) fn may_need_mail(job: &Job, now: Timestamp) -> bool {
 pub(super) fn find(tables: &Tables, now: Timestamp, found: &mut Events) {
     let mut channels = tables.automation().into_iter().flat_map(|automation| automation.channels.values());
     let has_channel = channels.any(|channel| channel.spec.topics.contains(&Topic::Job));
-    let mut submissions: BTreeMap<u64, Vec<&Job>> = BTreeMap::new();
-    for job in tables.jobs().iter().filter(|job| has_channel || job.spec.mail.is_some()) {
-        submissions.entry(job.number).or_default().push(job);
-    }
-    for (number, jobs) in submissions {
+    let is_recent = |job: &Job| {
+        let last_event = job.status.ended.max(job.status.started);
+        last_event.is_some_and(|at| now.duration_since(at) < EVENT_WINDOW)
+    };
+    let recent = tables.job_index().all().filter(|job| is_recent(job) && (has_channel || job.spec.mail.is_some()));
+    let numbers: BTreeSet<u64> = recent.map(|job| job.number).collect();
+
+    for number in numbers {
+        let jobs: Vec<&Job> = tables.job_index().with_number(number).map(|job| &**job).collect();
         let first = jobs[0];
         let subject = format!("job {number} ({}) of {}", first.spec.name, first.user);
         let mut add = |state: &str, detail: String, since: Timestamp, events: &[JobMailEvent], is_end: bool| {

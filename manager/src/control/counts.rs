@@ -40,7 +40,11 @@ impl ControlApi {
             for task in tables.archived_attempts().iter().flat_map(|attempt| &attempt.tasks) {
                 *census.tasks.entry(task.state).or_default() += 1;
             }
-            tables.jobs().iter().for_each(|job| *census.jobs.entry(job.status.state).or_default() += 1);
+            tables
+                .job_index()
+                .counts()
+                .iter()
+                .for_each(|(state, count)| *census.jobs.entry(*state).or_default() += *count);
             census
         })
     }

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use hoist_proto::id::JobId;
 use hoist_proto::spec::{
-    DeviceUsageTotals, FileContent, Job, JobPhase, JobRequest, JobSpec, JobStartProgress, JobState, Queue, QueueCaller,
-    QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
+    DeviceUsageTotals, FileContent, Job, JobLabel, JobPhase, JobRequest, JobSpec, JobStartProgress, JobState, Queue,
+    QueueCaller, QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
 };
-use hoist_store::{Tables, Tx, WatchWakeup};
+use hoist_store::{RecordIndex, Tables, Tx, WatchWakeup};
 
 pub use callers::CallerRecording;
 pub use code::SendAllowance;
@@ -245,12 +245,15 @@ impl ControlApi {
     pub async fn wait_for_jobs(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Job>, ControlError> {
         let (found, mut watch) = self.inner.store.watch(|tables| find(tables, caller, name));
         let ids: Vec<JobId> = found?.iter().map(|job| job.id.clone()).collect();
+        let mut open = None;
         loop {
             let ended = self.inner.store.view(|tables| {
-                let jobs = || ids.iter().filter_map(|id| tables.jobs().get(id));
-                // This runs after every commit. The jobs of an array start in order, so the last one usually decides.
-                let all = jobs().rev().all(|job| job.status.state.is_final());
-                all.then(|| jobs().map(|job| shown(tables, job)).collect::<Vec<_>>())
+                let is_open = |id: &&JobId| tables.jobs().get(id).is_some_and(|job| !job.status.state.is_final());
+                // This runs after every commit. The jobs of an array start in order, so the last one is open longest.
+                open = open.filter(is_open).or_else(|| ids.iter().rev().find(is_open));
+
+                let jobs = ids.iter().filter_map(|id| tables.jobs().get(id));
+                open.is_none().then(|| jobs.map(|job| shown(tables, job)).collect::<Vec<_>>())
             });
             if let Some(mut jobs) = ended {
                 self.add_archived_input(&mut jobs)?;
@@ -305,7 +308,7 @@ impl ControlApi {
         let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
             let mut rows = tables.queue().map(|queue| queue.used.clone()).unwrap_or_default();
-            for job in tables.open_jobs().filter(|job| job.status.state == JobState::Running) {
+            for job in tables.job_index().running() {
                 let used = usage_of(job, now);
                 rows.push(UsageRow {
                     day: now.strftime("%Y-%m-%d").to_string(),
@@ -354,7 +357,12 @@ pub(super) fn shown(tables: &Tables, job: &Job) -> Job {
 
 /// Does the same as [`shown`]. Jobs of an array share one spec, and `last` lets their copies share one too.
 fn shown_like(tables: &Tables, job: &Job, last: &mut Option<(Arc<JobSpec>, Arc<JobSpec>)>) -> Job {
+    let explained = &tables.job_index().explaining(job).status;
     let mut job = job.clone();
+    job.status.reason.clone_from(&explained.reason);
+    job.status.wait_cause = explained.wait_cause;
+    job.status.expected = explained.expected;
+
     let default_partition =
         tables.queue().and_then(|queue| queue.spec.partition(None)).map(|partition| &partition.name);
     let partition = job.spec.partition.as_ref().or(default_partition).cloned();
@@ -437,19 +445,28 @@ fn find_own(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc
     }
 }
 
+/// Returns the jobs that have this number, label, id or name; some may come twice.
+fn candidates<'a>(tables: &'a Tables, name: &'a str) -> impl Iterator<Item = &'a Arc<Job>> {
+    let jobs = tables.job_index();
+    let label = name
+        .split_once('_')
+        .and_then(|(number, index)| Some(JobLabel { number: number.parse().ok()?, index: Some(index.parse().ok()?) }));
+
+    let by_number = name.parse().into_iter().flat_map(|number| jobs.with_number(number).chain(jobs.element(number)));
+    let by_label = label.into_iter().flat_map(|label| jobs.with_label(label));
+    let by_id = name.parse().ok().and_then(|id| tables.jobs().get(&id));
+    by_number.chain(by_label).chain(by_id).chain(tables.jobs().by(RecordIndex::Name, name))
+}
+
 /// Finds the jobs with this name among those that the caller may see.
 fn find(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
-    let number = name.parse::<u64>().ok();
-    let named = |job: &&Arc<Job>| {
-        let has_number = number.is_some_and(|number| job.number == number || job.unique_number() == Some(number));
-        has_number || job.label() == name || job.id.as_str() == name || job.spec.name == name
-    };
-    let seen = tables.jobs().iter().filter(named).filter(|job| can_see(tables, caller, &job.user));
+    let seen = candidates(tables, name).filter(|job| can_see(tables, caller, &job.user));
     let mut found: Vec<Arc<Job>> = seen.cloned().collect();
     if found.is_empty() {
         return Err(ControlError::NoSuchJob(name.to_owned()));
     }
-    found.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
+    found.sort_by_key(|job| (JobLabel::of(job), job.unique_number()));
+    found.dedup_by(|job, same| job.id == same.id);
     let mut numbers: Vec<u64> = found.iter().map(|job| job.number).collect();
     numbers.dedup();
     if numbers.len() > 1 {

@@ -43,7 +43,7 @@ pub(crate) fn services(tables: &Tables) -> impl Iterator<Item = &Service> {
 /// Returns the definitions of the open jobs and of the schedules.
 pub(crate) fn jobs(tables: &Tables) -> impl Iterator<Item = &JobSpec> {
     let schedules = tables.queue().into_iter().flat_map(|queue| queue.crons.values());
-    tables.open_jobs().map(|job| &*job.spec).chain(schedules.map(|cron| &cron.spec.request.spec))
+    tables.job_index().distinct_open().map(|job| &*job.spec).chain(schedules.map(|cron| &cron.spec.request.spec))
 }
 
 /// Returns the id of an image that a definition mounts.

@@ -69,7 +69,7 @@ impl Spending {
             }
         }
 
-        for job in tables.open_jobs().filter(|job| uses_budget(job)) {
+        for job in tables.job_index().running().filter(|job| uses_budget(job)) {
             let devices = hourly_devices(job);
             let time_left = job.spec.time_limit.unwrap_or_default().saturating_sub(job.run_time(now));
             for account in accounts_of(&job.user, job.spec.project.as_deref()) {
@@ -127,7 +127,7 @@ pub(crate) fn enforce(tx: &mut Tx<'_>, now: Timestamp) -> Result<Option<Timestam
     let spending = Spending::of(tx, now);
     let Some(mut wake) = spending.renews else { return Ok(None) };
     let is_open = |job: &&Arc<Job>| uses_budget(job) && job.ends_by().is_none() && job.status.leaving.is_none();
-    let open: Vec<Arc<Job>> = tx.open_jobs().filter(is_open).cloned().collect();
+    let open: Vec<Arc<Job>> = tx.job_index().running().filter(is_open).cloned().collect();
 
     for job in open {
         for budget in spending.budgets_of(tx, &job) {

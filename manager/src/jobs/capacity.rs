@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_proto::{
     id::TaskId,
-    spec::{Availability, Job, Node, NodeState, PartitionSpec, Task},
+    spec::{Availability, Node, NodeState, PartitionSpec, Task},
 };
 use hoist_queue::{NodeCapacity, NodeGpus, NodeInventory, ResourceAmount};
 use hoist_scheduler::holds_devices;
@@ -21,11 +21,10 @@ pub(super) fn inventory<'a>(
     nodes: &[Arc<Node>],
     machines: &NodeDeviceTable,
     wants: &DeviceDemandSet,
-    open: &[&Arc<Job>],
     partitions_of: impl Fn(usize) -> Vec<&'a PartitionSpec>,
 ) -> NodeInventory {
     let allocated: BTreeSet<&TaskId> =
-        open.iter().filter_map(|job| Some(&job.status.allocation.as_ref()?.task)).collect();
+        tables.open_replica_jobs().filter_map(|job| Some(&job.status.allocation.as_ref()?.task)).collect();
     let state = |(place, node): (usize, &Arc<Node>)| {
         let description = &node.description;
         let amount = ResourceAmount { nano_cpus: description.nano_cpus, memory: description.memory };

@@ -55,11 +55,11 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     site::choose_project(tx, spec, user)?;
     add_gpus_of_whole_nodes(tx, spec);
     resolve_array_jobs(tx, spec);
-    let exists = |number: u64| tx.jobs().iter().any(|job| job.number == number);
+    let exists = |number: u64| tx.job_index().with_number(number).next().is_some();
     if let Some(unknown) = spec.depends.iter().find(|needed| !exists(needed.job)) {
         return Err(JobRequestError::NoSuchJob(unknown.job.to_string()));
     }
-    let mut view = QueuePassView::of(tx, tx.now(), Some(spec));
+    let mut view = QueuePassView::for_request(tx, tx.now(), spec);
     let partition = view.partition(spec.partition.as_deref()).map_err(JobRequestError::invalid)?;
     let partition = view.specs[partition].clone();
     admit(tx, &partition, spec, user)?;
@@ -207,7 +207,7 @@ fn add_gpus_of_whole_nodes(tables: &Tables, spec: &mut JobSpec) {
 /// Turns dependencies on the unique numbers of jobs in arrays into those on their arrays and indices.
 fn resolve_array_jobs(tables: &Tables, spec: &mut JobSpec) {
     for needed in spec.depends.iter_mut().filter(|needed| needed.job >= ArrayIndex::FIRST_NUMBER) {
-        if let Some(job) = tables.jobs().iter().find(|job| job.unique_number() == Some(needed.job)) {
+        if let Some(job) = tables.job_index().element(needed.job) {
             (needed.job, needed.index) = (job.number, job.array.map(|array| array.index));
         }
     }

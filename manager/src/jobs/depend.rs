@@ -1,15 +1,13 @@
 //! Dependencies between jobs.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobCondition, JobDependency, JobState},
+    label::JOB,
+    spec::{Job, JobCondition, JobDependency, JobLabel, JobState},
 };
-use hoist_store::Tables;
+use hoist_store::{JobIndex, Tables};
 
 /// The result of checking a job's dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,18 +26,27 @@ struct CombinedJobState {
     over: bool,
     well: bool,
     ill: bool,
-    /// Whether none of the jobs is pending; `last_start` is the latest start.
+    /// Whether none of the jobs is pending.
     started: bool,
-    last_start: Option<Timestamp>,
 }
 
 impl CombinedJobState {
-    fn add(&mut self, other: Self) {
-        self.over &= other.over;
-        self.well &= other.well;
-        self.ill |= other.ill;
-        self.started &= other.started;
-        self.last_start = self.last_start.max(other.last_start);
+    fn of(state: JobState) -> Self {
+        Self {
+            over: state.is_final(),
+            well: state == JobState::Completed,
+            ill: state.is_final() && state != JobState::Completed,
+            started: state != JobState::Pending,
+        }
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self {
+            over: self.over && other.over,
+            well: self.well && other.well,
+            ill: self.ill || other.ill,
+            started: self.started && other.started,
+        }
     }
 }
 
@@ -50,44 +57,50 @@ pub(crate) fn waits_for_others(job: &Job) -> bool {
 
 /// The states of all jobs, for those that depend on them.
 pub(crate) struct JobStateIndex<'a> {
-    numbers: HashMap<u64, CombinedJobState>,
-    /// The states of array jobs that other jobs depend on individually.
-    indices: HashMap<(u64, u32), CombinedJobState>,
+    jobs: &'a JobIndex,
     /// The lowest number of the jobs that have not ended, by name and user.
     open: HashMap<(&'a str, &'a str), u64>,
 }
 
 impl<'a> JobStateIndex<'a> {
-    /// `open` are the jobs that have not ended.
-    pub(crate) fn of(tables: &'a Tables, open: &[&Arc<Job>]) -> Self {
-        let mut others = Self { numbers: HashMap::new(), indices: HashMap::new(), open: HashMap::new() };
-        let waiting = || open.iter().filter(|job| job.status.state == JobState::Pending);
-        if !waiting().any(|job| waits_for_others(job)) {
+    pub(crate) fn of(tables: &'a Tables) -> Self {
+        let jobs = tables.job_index();
+        let mut others = Self { jobs, open: HashMap::new() };
+        if !jobs.waiting().any(|run| run.first.spec.singleton) {
             return others;
         }
-        let same = |needed: &&JobDependency| needed.when == JobCondition::Same || needed.index.is_some();
-        let by_index: HashSet<u64> =
-            waiting().flat_map(|job| job.spec.depends.iter().filter(same).map(|needed| needed.job)).collect();
-        let any_singleton = waiting().any(|job| job.spec.singleton);
-        for job in tables.jobs().iter() {
-            let state = job.status.state;
-            let this = CombinedJobState {
-                over: state.is_final(),
-                well: state == JobState::Completed,
-                ill: state.is_final() && state != JobState::Completed,
-                started: state != JobState::Pending,
-                last_start: job.status.started,
-            };
-            others.numbers.entry(job.number).and_modify(|known| known.add(this)).or_insert(this);
-            if let Some(array) = job.array.filter(|_| by_index.contains(&job.number)) {
-                others.indices.insert((job.number, array.index), this);
-            }
-            if any_singleton && super::is_active(tables, job) {
-                let first = others.open.entry((&job.spec.name, &job.user)).or_insert(job.number);
-                *first = job.number.min(*first);
-            }
+
+        for job in jobs.distinct_open().chain(jobs_with_live_tasks(tables)) {
+            let first = others.open.entry((&job.spec.name, &job.user)).or_insert(job.number);
+            *first = job.number.min(*first);
         }
         others
+    }
+
+    /// Returns the highest index up to which the following jobs of a waiting run have the same status as this one.
+    pub(crate) fn last_index_alike(&self, job: &Job) -> u32 {
+        let Some(array) = job.array else { return u32::MAX };
+        let by_index = job.spec.depends.iter().filter(|needed| needed.when == JobCondition::Same);
+
+        let limits =
+            by_index.filter(|needed| needed.index.is_none()).map(|needed| self.same_until(needed, array.index));
+        limits.min().unwrap_or(u32::MAX)
+    }
+
+    /// Returns the highest index up to which the jobs of another array are to a dependency what the one at `index` is.
+    fn same_until(&self, needed: &JobDependency, index: u32) -> u32 {
+        let index_of = |job: &Job| job.array.map_or(index, |array| array.index);
+        let Some(next) = self.jobs.starting_at(JobLabel { number: needed.job, index: Some(index) }).next() else {
+            return u32::MAX;
+        };
+        if index_of(next) > index {
+            return index_of(next) - 1;
+        }
+
+        let run = self.jobs.run_from(next);
+        let has_gaps = index_of(run.last) - index >= run.count();
+        let has_own_time = needed.delay.is_some() && next.status.state == JobState::Completed;
+        if has_gaps || has_own_time { index } else { index_of(run.last) }
     }
 
     /// Checks all dependencies of a waiting job.
@@ -127,9 +140,15 @@ impl<'a> JobStateIndex<'a> {
     fn one(&self, job: &Job, needed: &JobDependency, now: Timestamp) -> DependencyStatus {
         let number = needed.job;
         let own = job.array.map(|array| array.index).filter(|_| needed.when == JobCondition::Same);
-        let one = needed.index.or(own).and_then(|index| self.indices.get(&(number, index)));
+        let label = needed.index.or(own).map(|index| JobLabel { number, index: Some(index) });
+        let one = label.and_then(|label| self.jobs.with_label(label).next());
+        let known = match one {
+            Some(one) => Some(CombinedJobState::of(one.status.state)),
+            None => self.jobs.states_of(number).map(CombinedJobState::of).reduce(CombinedJobState::and),
+        };
         // A job without a record ended long ago, and its result is unknown: do not let others wait for it.
-        let Some(known) = one.or_else(|| self.numbers.get(&number)) else { return DependencyStatus::Met };
+        let Some(known) = known else { return DependencyStatus::Met };
+
         let (met, over, how) = match needed.when {
             JobCondition::Success | JobCondition::Same => (known.over && known.well, known.over, "success"),
             JobCondition::Failure => (known.over && known.ill, known.over, "failure"),
@@ -143,7 +162,11 @@ impl<'a> JobStateIndex<'a> {
                 DependencyStatus::Waits(format!("waiting for the {how} of job {number}{index}"), None)
             }
             (true, _) => {
-                let delay = needed.delay.zip(known.last_start);
+                let last_start = || match one {
+                    Some(one) => one.status.started,
+                    None => self.jobs.with_number(number).filter_map(|job| job.status.started).max(),
+                };
+                let delay = needed.delay.and_then(|delay| Some((delay, last_start()?)));
                 let until = delay.and_then(|(delay, start)| start.checked_add(delay).ok()).filter(|until| *until > now);
                 until.map_or(DependencyStatus::Met, |until| {
                     DependencyStatus::Waits(
@@ -154,4 +177,12 @@ impl<'a> JobStateIndex<'a> {
             }
         }
     }
+}
+
+/// Returns the jobs whose containers may be running, which includes some that have ended.
+fn jobs_with_live_tasks(tables: &Tables) -> impl Iterator<Item = &Arc<Job>> {
+    let tasks = tables.nodes().iter().flat_map(|node| tables.active_tasks_on(&node.id));
+    let ids = tasks.filter_map(|task| tables.services().get(&task.service)?.spec.labels.get(JOB)?.parse().ok());
+
+    ids.filter_map(|id| tables.jobs().get(&id)).filter(|job| super::is_active(tables, job))
 }

@@ -47,7 +47,8 @@ pub(crate) fn change(
         return Err(JobRequestError::Forbidden(why));
     }
 
-    if !held && !status.held && status.wait_cause == Some(WaitCause::Owner) && is_admin(tx, caller) {
+    let wait_cause = tx.job_index().explaining(&job).status.wait_cause;
+    if !held && !status.held && wait_cause == Some(WaitCause::Owner) && is_admin(tx, caller) {
         return Ok(registry::hand_over(tx, &job)?);
     }
 

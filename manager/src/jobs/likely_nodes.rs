@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
-    spec::{Availability, Job, JobState, Node, NodeState},
+    spec::{Availability, Job, Node, NodeState},
 };
 use hoist_store::Tables;
 
@@ -24,7 +24,7 @@ pub(crate) fn likely_nodes(tables: &Tables, job: &Job) -> Vec<Node> {
     };
     let usable: Vec<Arc<Node>> = tables.nodes().iter().filter(is_usable).cloned().collect();
     let mut next_end: BTreeMap<&NodeId, Timestamp> = BTreeMap::new();
-    for running in tables.open_jobs().filter(|other| other.status.state == JobState::Running) {
+    for running in tables.job_index().running() {
         let end = running.ends_by().unwrap_or(Timestamp::MAX);
         for node in &running.status.nodes {
             next_end.entry(node).and_modify(|next| *next = end.min(*next)).or_insert(end);

@@ -32,7 +32,8 @@ pub(super) fn check(tables: &Tables, tasks: u32, array: Option<&ArrayRequest>) -
     if jobs > most as usize {
         return Err(JobRequestError::invalid(format!("the array has {jobs} jobs: {who} at most {most} in one array")));
     }
-    let open = tables.open_jobs().count();
+    let counts = tables.job_index().counts().iter();
+    let open: usize = counts.filter(|(state, _)| !state.is_final()).map(|(_, count)| count).sum();
     if open + jobs > MAX_ACTIVE_JOBS {
         return Err(JobRequestError::invalid(format!(
             "{open} jobs are already waiting or running: {jobs} more would exceed the queue's maximum of {MAX_ACTIVE_JOBS}"

@@ -52,7 +52,7 @@ pub(crate) fn check_service(
             site::choose_project(tx, &mut spec, &user).map_err(|error| refuse(&error.to_string()))?;
         }
     }
-    let mut view = QueuePassView::of(tx, tx.now(), Some(&spec));
+    let mut view = QueuePassView::for_request(tx, tx.now(), &spec);
     let partition = view.partition(spec.partition.as_deref()).map_err(|why| refuse(&why))?;
     if !depends_on_groups {
         check::admit(tx, &view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;

@@ -6,8 +6,8 @@ use hoist_proto::{
     id::{ClusterId, JobId},
     protocol::Protocol,
     spec::{
-        ArrayBounds, ArrayIndex, Job, JobRequest, JobSpec, JobStatus, Queue, QueueCaller, QueueSpec, RecordMeta,
-        SubmittedJob,
+        ArrayBounds, ArrayIndex, ArrayRequest, Job, JobRequest, JobSpec, JobStatus, Queue, QueueCaller, QueueSpec,
+        RecordMeta, SubmittedJob,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -24,7 +24,8 @@ pub(crate) fn submit(
     request: &JobRequest,
 ) -> Result<SubmittedJob, JobRequestError> {
     let (user, mut spec) = accept(tx, caller, request)?;
-    let array = request.array.as_ref();
+    let array = request.array.clone().map(in_order);
+    let array = array.as_ref();
     if let (Some(batch), Some(array)) = (&mut spec.batch, array) {
         batch.array = Some(ArrayBounds::of(&array.indices));
     }
@@ -48,6 +49,13 @@ pub(crate) fn submit(
         tx.put(Job { id, meta: RecordMeta::default(), number, array, user, uid, spec: spec.clone(), status })?;
     }
     Ok(SubmittedJob { number, jobs })
+}
+
+/// Sorts the indices, so that the jobs' unique numbers follow them, and keeps each only once.
+fn in_order(mut array: ArrayRequest) -> ArrayRequest {
+    array.indices.sort_unstable();
+    array.indices.dedup();
+    array
 }
 
 /// Checks a request, and returns the job's user and its spec with all defaults.

@@ -1,6 +1,7 @@
 //! Builds the input of each pass of the queue from the tables.
 
 mod held;
+mod open_jobs;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -9,31 +10,29 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        AccountKind, AssignedDevice, Availability, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec,
-        JobState, Node, NodeState, PartitionSpec, Queue, QueueSpec, VolumePolicy,
+        AccountKind, AssignedDevice, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec, Node, PartitionSpec,
+        Queue, QueueSpec, VolumePolicy,
     },
 };
 use hoist_queue::{
-    Account, AccountUsages, ArrayLimit, GIVEN_WAY_REASON, JobShape, NewJob, NodeBooking, NodeInventory, NodePlacement,
-    Partition, PassInput, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest,
-    WaitingJob, why_unsatisfiable,
+    Account, AccountUsages, JobShape, NewJob, NodeBooking, NodeInventory, NodePlacement, Partition, PassInput,
+    QueuePlan, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest, WaitingJob,
+    plan_with_arrays, why_unsatisfiable,
 };
 use hoist_scheduler::why_devices_unsatisfiable;
-use hoist_store::Tables;
+use hoist_store::{JobRun, Tables};
 
 use super::{
-    account::{duration_millis, millis, usage_of},
-    attempts,
+    account::{duration_millis, millis},
     budget::Spending,
     capacity,
-    depend::{DependencyStatus, JobStateIndex},
     machines::{DeviceDemandSet, NodeDeviceTable},
-    owners, quotas, replicas, sessions, site,
+    owners, quotas, site,
 };
-use crate::tasks::{node_name, unreachable_hint};
 use crate::{
     claims,
     placement::inventory::{DataNodes, data_nodes},
+    tasks::node_name,
 };
 
 /// Returns the partition of all nodes, which is used if no partitions are configured.
@@ -62,8 +61,8 @@ pub(crate) struct QueuePassView {
     eligible: HashMap<NodeEligibilityKey, Option<Arc<Vec<bool>>>>,
     waiting: Vec<WaitingJob<JobLabel>>,
     running: Vec<RunningJob<JobLabel>>,
-    /// The jobs that have not ended, sorted by their labels.
-    open: Vec<(JobLabel, Arc<Job>)>,
+    /// The first job of each entry of `waiting`.
+    first_jobs: Vec<Arc<Job>>,
     usages: AccountUsages,
     quotas: Quotas,
     spending: Spending,
@@ -73,8 +72,28 @@ pub(crate) struct QueuePassView {
 }
 
 impl QueuePassView {
-    /// Builds the input; `new` is a job that is not in the tables yet.
-    pub(crate) fn of(tables: &Tables, now: Timestamp, new: Option<&JobSpec>) -> Self {
+    /// Builds the input of a pass.
+    pub(crate) fn of(tables: &Tables, now: Timestamp) -> Self {
+        Self::with_waiting(tables, now, &open_jobs::alike_waiting_jobs(tables))
+    }
+
+    /// Builds the input with an entry for each of these runs, which are sorted by their labels.
+    pub(crate) fn with_waiting(tables: &Tables, now: Timestamp, waiting: &[JobRun<'_>]) -> Self {
+        let jobs = tables.job_index().running().chain(waiting.iter().map(|run| run.first));
+        let mut view = Self::without_jobs(tables, now, jobs.map(|job| &*job.spec));
+
+        view.add_past_usage();
+        view.add_jobs(tables, waiting);
+        view
+    }
+
+    /// Builds what it takes to check a job that is not in the tables yet.
+    pub(crate) fn for_request(tables: &Tables, now: Timestamp, spec: &JobSpec) -> Self {
+        Self::without_jobs(tables, now, [spec].into_iter())
+    }
+
+    /// Describes the nodes and the rules, with the devices that these jobs request.
+    fn without_jobs<'a>(tables: &Tables, now: Timestamp, requests: impl Iterator<Item = &'a JobSpec>) -> Self {
         let empty = QueueSpec::default();
         let queue = tables.queue();
         let spec = queue.map_or(&empty, |queue| &queue.spec);
@@ -85,20 +104,14 @@ impl QueuePassView {
         }
         let partitions: Vec<_> =
             specs.iter().map(|spec| (quotas::partition(spec), members(&nodes, &spec.constraints))).collect();
-        let mut open: Vec<&Arc<Job>> = tables.open_jobs().collect();
-        // Jobs that were submitted at the same time are ordered by number.
-        open.sort_by_cached_key(|job| JobLabel::of(job));
         let mut wants = DeviceDemandSet::default();
-        let arrays = open.chunk_by(|one, next| Arc::ptr_eq(&one.spec, &next.spec));
-        for spec in arrays.map(|jobs| &*jobs[0].spec).chain(new) {
-            wants.add(&spec.each);
-        }
+        requests.for_each(|spec| wants.add(&spec.each));
         let machines = NodeDeviceTable::of(&nodes, &wants);
         let partitions_of = |node: usize| {
             specs.iter().zip(&partitions).filter(|(_, (_, members))| members[node]).map(|(spec, _)| spec).collect()
         };
-        let lab = capacity::inventory(tables, &nodes, &machines, &wants, &open, partitions_of);
-        let mut view = Self {
+        let lab = capacity::inventory(tables, &nodes, &machines, &wants, partitions_of);
+        Self {
             now,
             partitions,
             specs,
@@ -110,7 +123,7 @@ impl QueuePassView {
             eligible: HashMap::new(),
             waiting: Vec::new(),
             running: Vec::new(),
-            open: Vec::new(),
+            first_jobs: Vec::new(),
             usages: AccountUsages::default(),
             quotas: Quotas::default(),
             spending: Spending::of(tables, now),
@@ -118,22 +131,19 @@ impl QueuePassView {
             policy: QueuePolicy { aging: spec.aging_hours.millis(), ..QueuePolicy::default() },
             queue: queue.cloned(),
             nodes,
-        };
-        view.add_past_usage();
-        view.jobs(tables, &open);
-        view
+        }
     }
 
-    /// Returns a job of the input.
-    pub(crate) fn job(&self, label: JobLabel) -> Option<&Arc<Job>> {
-        let place = self.open.binary_search_by_key(&label, |(label, _)| *label).ok()?;
-        Some(&self.open[place].1)
+    /// Plans the pass. The tables must not have changed since the view was built.
+    pub(crate) fn plan(&self, tables: &Tables) -> QueuePlan<JobLabel> {
+        let label_at = |place: usize, offset| JobLabel::of(tables.job_index().job_at(&self.first_jobs[place], offset));
+        plan_with_arrays(&self.input(), &label_at)
     }
 
     /// Keeps the waiting jobs from starting for which there is a reason, unless they already have one.
     pub(crate) fn block(&mut self, mut why: impl FnMut(&Arc<Job>) -> Option<String>) {
-        let jobs = self.open.iter().map(|(_, job)| job).filter(|job| job.status.state != JobState::Running);
-        for (waiting, job) in self.waiting.iter_mut().zip(jobs).filter(|(waiting, _)| waiting.blocked.is_none()) {
+        let entries = self.waiting.iter_mut().zip(&self.first_jobs);
+        for (waiting, job) in entries.filter(|(waiting, _)| waiting.blocked.is_none()) {
             waiting.blocked = why(job);
         }
     }
@@ -148,7 +158,7 @@ impl QueuePassView {
         (0..placement.tasks).map(of).collect()
     }
 
-    /// Returns the input of [`hoist_queue::plan`].
+    /// Returns the input of [`plan_with_arrays`].
     pub(crate) fn input(&self) -> PassInput<'_, JobLabel> {
         PassInput {
             now: millis(self.now),
@@ -325,137 +335,9 @@ impl QueuePassView {
         }
     }
 
-    fn jobs(&mut self, tables: &Tables, open: &[&Arc<Job>]) {
-        let others = JobStateIndex::of(tables, open);
-        // All jobs of an array share one spec, so there are fewer specs than jobs.
-        let mut of_spec = HashMap::new();
-        let unconfirmed = attempts::unconfirmed(tables);
-        for job in open {
-            let label = JobLabel::of(job);
-            self.open.push((label, Arc::clone(job)));
-            let account = Account { user: job.user.clone(), project: job.spec.project.clone() };
-            self.add_account(tables, &account);
-            let array = job.array.filter(|array| array.at_once > 0);
-            let array = array.map(|array| ArrayLimit { of: JobLabel { index: None, ..label }, at_once: array.at_once });
-            let limit = job.spec.time_limit.filter(|_| !job.is_suspended()).map(duration_millis);
-            let (shape, without_data) = of_spec
-                .entry(Arc::as_ptr(&job.spec))
-                .or_insert_with(|| {
-                    let (data, why_not) = bound_nodes(tables, job);
-                    (self.shape(&job.spec, data), why_not)
-                })
-                .clone();
-            let priority = job.spec.priority;
-            if job.status.state == JobState::Running {
-                // A job holds its resources even if its partition has been removed.
-                let shape = shape.unwrap_or_else(|_| self.any_shape());
-                let started = job.status.started.map_or(0, millis);
-                let used = usage_of(job, self.now);
-                self.usages.add(&account, used.device_millis as f64);
-                let on = self.placements(tables, job, shape);
-                let limit = limit.map(|limit| limit.saturating_add(duration_millis(job.suspended_time(self.now))));
-                let leaving = job.status.leaving.is_some();
-                self.running.push(RunningJob {
-                    id: label,
-                    account,
-                    priority,
-                    started,
-                    limit,
-                    shape,
-                    on,
-                    leaving,
-                    preemptible: !job.status.standing.is_regular(),
-                    array,
-                });
-                continue;
-            }
-            let blocked = match &shape {
-                Err(why) => Some(why.clone()),
-                Ok(_) => self.blocked(job, &others).or(without_data).or_else(|| {
-                    let node = unconfirmed.get(job.id.as_str())?;
-                    Some(match tables.nodes().get(node).is_some_and(|node| node.status.state == NodeState::Down) {
-                        true => {
-                            format!("its previous attempt may still be running on {}", unreachable_hint(tables, node))
-                        }
-                        false => "its previous attempt is being stopped".to_owned(),
-                    })
-                }),
-            };
-            let restarted = job.spec.begin.filter(|_| job.spec.session.is_some());
-            let submitted = millis(restarted.unwrap_or(job.meta.created));
-            // If no node has the job's kind of device any longer, the job is blocked, and its shape does not matter.
-            let shape = shape.unwrap_or_else(|_| self.any_shape());
-            let home = job.status.checkpoint_node.as_ref().or(job.status.files.as_ref().map(|files| &files.node));
-            let home = home.and_then(|node| self.place_of(node));
-            self.waiting.push(WaitingJob {
-                id: label,
-                count: 1,
-                account,
-                priority,
-                submitted,
-                shape,
-                limit,
-                blocked,
-                array,
-                home,
-                is_given_way: job.status.reason == GIVEN_WAY_REASON,
-                preemptible: quotas::is_preemptible(&self.specs[self.shapes[shape].partition], &job.spec),
-            });
-        }
-    }
-
-    fn any_shape(&mut self) -> usize {
-        let shape = JobShape {
-            tasks: 1,
-            each: ResourceAmount::default(),
-            wants: Vec::new(),
-            spread: TaskSpread::Packed,
-            all_memory: false,
-            partition: 0,
-            eligible: None,
-        };
-        *self.known.entry(shape.clone()).or_insert_with(|| {
-            self.shapes.push(shape);
-            self.shapes.len() - 1
-        })
-    }
-
-    fn blocked(&self, job: &Job, others: &JobStateIndex<'_>) -> Option<String> {
-        if job.status.held {
-            return Some("held".into());
-        }
-        if let Some(begin) = job.spec.begin.filter(|begin| *begin > self.now) {
-            return Some(format!("not before {}", begin.strftime("%Y-%m-%d %H:%M:%S UTC")));
-        }
-        if let Some(failed) = super::start_pause::current(job, self.now) {
-            return Some(format!("pausing after {} failed starts: {}", failed.count, job.status.before));
-        }
-        match others.check_dependencies(job, self.now) {
-            DependencyStatus::Met => None,
-            DependencyStatus::Waits(why, _) => Some(why),
-            // `settle` cancels such a job.
-            DependencyStatus::Never(other) => Some(format!("the dependency on job {other} can never be satisfied")),
-        }
-    }
-
     fn place_of(&self, id: &NodeId) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == *id)
     }
-}
-
-/// Returns the only nodes that a job can use, if it is bound to some, and why it cannot start on any of them now.
-fn bound_nodes(tables: &Tables, job: &Job) -> (Option<DataNodes>, Option<String>) {
-    if let Some(replica) = &job.spec.replica {
-        let waiting = replicas::waiting_task(tables, replica).filter(|_| job.status.state == JobState::Pending);
-        return match waiting.map(|task| replicas::candidate_nodes(tables, task)) {
-            Some(Ok(nodes)) => (Some(DataNodes { nodes, volumes: Vec::new() }), None),
-            Some(Err(why)) => (None, Some(why)),
-            None => (None, None),
-        };
-    }
-    let data = data_nodes(tables, &job.spec);
-    let why_not = data.as_ref().and_then(|data| wait_for_data(tables, data));
-    (data, why_not.or_else(|| sessions::why_files_are_unavailable(tables, job)))
 }
 
 fn describe_data(tables: &Tables, data: &DataNodes) -> String {
@@ -466,14 +348,6 @@ fn describe_data(tables: &Tables, data: &DataNodes) -> String {
     let nodes: Vec<String> = data.nodes.iter().map(|node| node_name(tables, node)).collect();
     let place = if nodes.is_empty() { "different nodes".to_owned() } else { format!("node {}", nodes.join(", ")) };
     format!("the data of volume {} is on {place}", data.volumes.join(", "))
-}
-
-/// Returns why a job is pending if none of the nodes that have its data accepts jobs.
-fn wait_for_data(tables: &Tables, data: &DataNodes) -> Option<String> {
-    let mut nodes = data.nodes.iter().filter_map(|id| tables.nodes().get(id));
-    let is_usable =
-        nodes.any(|node| node.status.state == NodeState::Ready && node.spec.availability == Availability::Active);
-    (!is_usable).then(|| format!("{}, which is not available", describe_data(tables, data)))
 }
 
 /// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.

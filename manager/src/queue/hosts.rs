@@ -106,7 +106,7 @@ fn free_port(tables: &Tables, job: &Job, nodes: &[&NodeId]) -> u16 {
     let port_of = |task: &Task| {
         task.spec.container.env.iter().find_map(|variable| variable.strip_prefix("MASTER_PORT=")?.parse::<u16>().ok())
     };
-    let running = nodes.iter().flat_map(|node| tables.tasks_on(node)).filter(|task| !task.status.state.is_final());
+    let running = nodes.iter().flat_map(|node| tables.active_tasks_on(node));
     let taken: BTreeSet<u16> = running.filter_map(|task| port_of(task)).collect();
     // Each job begins elsewhere, so that it does not get a port that the last one has only just closed.
     let pairs = SHARED_PORTS.step_by(2);

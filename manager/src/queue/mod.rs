@@ -11,7 +11,7 @@
 //! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
 //! - `replicas` keeps a job for each replica of a service with `x-hoist-queue`.
 //! - `archiver` takes the records of finished jobs out of memory, and `expiry` removes jobs after `keep_hours`.
-//! - `run` is the loop.
+//! - `run` is the loop, and `reasons` records why jobs wait.
 
 pub(crate) mod abandoned;
 mod absence;
@@ -20,6 +20,8 @@ mod admin_tests;
 #[cfg(test)]
 mod archive_tests;
 pub(crate) mod archiver;
+#[cfg(test)]
+mod array_tests;
 mod batch;
 #[cfg(test)]
 mod batch_tests;
@@ -40,6 +42,7 @@ mod notice;
 mod owner_tests;
 #[cfg(test)]
 mod quota_tests;
+mod reasons;
 mod recur;
 #[cfg(test)]
 mod replica_tests;

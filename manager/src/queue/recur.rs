@@ -80,7 +80,7 @@ fn corrected_next_run(cron: &RecurringJob, now: Timestamp) -> Option<Timestamp> 
 
 /// Returns why the last run waits for its owner. Further runs would pile up behind it, and all start at once.
 fn why_owner_is_refused(tx: &Tx<'_>, number: u64) -> Option<String> {
-    let job = tx.open_jobs().find(|job| job.number == number && job.status.wait_cause == Some(WaitCause::Owner))?;
+    let job = tx.job_index().with_number(number).find(|job| job.status.wait_cause == Some(WaitCause::Owner))?;
     Some(format!("job {number} cannot start: {}", job.status.reason))
 }
 
@@ -101,7 +101,7 @@ fn make(tx: &mut Tx<'_>, name: &str, mut cron: RecurringJob, now: Timestamp) -> 
     cron.next = schedule.after(now.max(last), &zone);
     cron.missed += passed;
     let late = last.checked_add(MISSED_RUN_THRESHOLD).is_ok_and(|bound| bound < now);
-    let open = |number: &u64| tx.jobs().iter().any(|job| job.number == *number && is_active(tx, job));
+    let open = |number: &u64| tx.job_index().with_number(*number).any(|job| is_active(tx, job));
     let still = cron.last_job.filter(open);
     let refused = if late && !cron.spec.catch_up {
         Some(format!("no manager was running at {last}"))

@@ -1,16 +1,16 @@
 //! The queue's loop, which runs whenever jobs, their tasks or nodes change, and when a job reaches its time limit.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterVolume, Job, JobLabel, JobState, Node, Queue, Service, Task, WaitCause},
+    spec::{ClusterVolume, Job, JobLabel, JobState, Node, Queue, Service, Task},
 };
-use hoist_queue::{PendingReason, QueuePlan, plan};
+use hoist_queue::QueuePlan;
 use hoist_store::{Commit, RecordEvent, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use super::{begin, begin::JobTaskPlacement, expiry::JobExpiry, recur, replicas, settle};
+use super::{begin, begin::JobTaskPlacement, expiry::JobExpiry, reasons, recur, replicas, settle};
 use crate::{
     device_use::DeviceUsageTracker,
     images::ImageSource,
@@ -20,10 +20,6 @@ use crate::{
 
 /// The maximum time between two passes, because priorities increase and past usage counts less over time.
 const MAX_PASS_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Whenever a job starts, the positions of all others change. Waiting jobs are only updated this often: otherwise each
-/// start would rewrite a thousand records.
-const POSITION_UPDATE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Runs until cancelled; fails only if the store does.
 pub(crate) async fn run(
@@ -74,7 +70,7 @@ fn is_idle(tables: &Tables) -> bool {
     tables.jobs().is_empty() && tables.queue().is_none_or(|queue| queue.crons.is_empty())
 }
 
-/// Returns whether a commit can change what the queue decides. A pass looks at every job that has not ended, so it must
+/// Returns whether a commit can change what the queue decides. A pass looks at every running job, so it must
 /// not follow each of the writes that make a job run: most of them are the queue's own.
 pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
     let is_about_replica = |event: &RecordEvent| {
@@ -106,6 +102,10 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
 fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
     let (was, is) = (&before.status, &after.status);
+    if was.state.is_final() && was.state == is.state {
+        return false;
+    }
+
     let same_spec = Arc::ptr_eq(&before.spec, &after.spec) || before.spec == after.spec;
     if !same_spec
         || before.user != after.user
@@ -129,9 +129,7 @@ fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bo
         }
         // The pass that ended the job has already given its resources to other jobs, but has not updated the jobs that
         // depend on it.
-        (JobState::Running, is) if is.is_final() => {
-            tables.open_jobs().any(|job| job.status.state == JobState::Pending && waits_for_others(job))
-        }
+        (JobState::Running, is) if is.is_final() => tables.job_index().waiting().any(|run| waits_for_others(run.first)),
         _ => true,
     }
 }
@@ -168,20 +166,20 @@ pub(super) async fn gated_pass(
     let now = store.clock().now();
     let passed = store
         .update(|tx| {
-            let before = sweep.is_active().then(|| states(tx));
+            let before = sweep.is_active().then(|| tx.job_index().counts().clone());
             gate.begin_pass(tx)?;
             let due = recur::create_due_jobs(tx, now)?;
             replicas::settle(tx, uses)?;
             let wake = settle::settle(tx, now, uses)?.into_iter().chain(due).min();
             expiry.remove_expired(tx, now)?;
-            let mut view = QueuePassView::of(tx, now, None);
+            let mut view = QueuePassView::of(tx, now);
             gate.block_refused(tx, &mut view);
-            let plan = plan(&view.input());
+            let plan = view.plan(tx);
             carry_out(tx, &view, plan, gate)?;
             let wake = wake.into_iter().chain(budget::enforce(tx, now)?).min();
             replicas::explain(tx)?;
             // Reasons and expected times change as time passes.
-            sweep.end_with(tx.committed(), before.is_some_and(|before| states(tx) != before));
+            sweep.end_with(tx.committed(), before.is_some_and(|before| *tx.job_index().counts() != before));
             Ok::<_, StoreError>(wake)
         })
         .await;
@@ -201,11 +199,9 @@ pub(crate) async fn pass(
     gated_pass(store, uses, sweep, expiry, &mut OwnerGate::new(None)).await
 }
 
-/// Returns how many jobs are in each state.
-fn states(tables: &Tables) -> BTreeMap<JobState, usize> {
-    let mut states = BTreeMap::new();
-    tables.jobs().iter().for_each(|job| *states.entry(job.status.state).or_default() += 1);
-    states
+/// Returns the job that a plan names.
+fn planned_job(tables: &Tables, label: JobLabel, state: JobState) -> Option<Arc<Job>> {
+    tables.job_index().with_label(label).find(|job| job.status.state == state).cloned()
 }
 
 fn carry_out(
@@ -214,9 +210,8 @@ fn carry_out(
     plan: QueuePlan<JobLabel>,
     gate: &mut OwnerGate,
 ) -> Result<(), StoreError> {
-    // The plan names each job once, so the view's record of it is still current.
     for start in &plan.starts {
-        let Some(job) = view.job(start.id) else { continue };
+        let Some(job) = &planned_job(tx, start.id, JobState::Pending) else { continue };
         let Some(permit) = gate.permit(tx, job)? else { continue };
         let of = |placement| {
             let devices = view.assigned(placement).into_iter();
@@ -231,54 +226,17 @@ fn carry_out(
         quotas::record_start(tx, job, start, &view.nodes)?;
     }
     for (label, standing) in &plan.standings {
-        let Some(job) = view.job(*label) else { continue };
+        let Some(job) = &planned_job(tx, *label, JobState::Running) else { continue };
         quotas::record_standing(tx, job, *standing)?;
     }
     for (gone, comes) in &plan.preempt {
-        let Some(job) = view.job(*gone) else { continue };
+        let Some(job) = &planned_job(tx, *gone, JobState::Running) else { continue };
         // Nobody makes way for a job that could not start.
-        if view.job(*comes).is_some_and(|comes| !gate.confirms(tx, comes)) {
+        if planned_job(tx, *comes, JobState::Pending).is_some_and(|comes| !gate.confirms(tx, &comes)) {
             continue;
         }
         give_way::preempt(tx, job, format!("preempted by job {comes}"))?;
     }
 
-    let is_preempting = plan.stays.iter().any(|stay| matches!(stay.reason, PendingReason::GivenWay(_)));
-    for stay in &plan.stays {
-        let Some(job) = view.job(stay.id) else { continue };
-        let cause =
-            if gate.has_refused(job) { Some(WaitCause::Owner) } else { wait_cause(job, &stay.reason, view.now) };
-        let is_in_line = cause == Some(WaitCause::Priority) && job.status.wait_cause == cause;
-        if is_in_line && view.now.duration_since(job.meta.updated).unsigned_abs() < POSITION_UPDATE_INTERVAL {
-            continue;
-        }
-        let reason = stay.reason.to_string();
-        let expected = stay.expected.and_then(|at| Timestamp::from_millisecond(i64::try_from(at).ok()?).ok());
-        // A job that waits for others to stop is expected at once in each pass, which also moves the starts of the jobs
-        // behind it. That is not worth a write.
-        let has_drifted = job.status.expected.zip(expected).is_some_and(|(old, new)| {
-            old.max(new) <= view.now || is_preempting && new.duration_since(old).as_mins() == 0
-        });
-        let expected = if has_drifted { job.status.expected } else { expected };
-        if job.status.reason != reason || job.status.wait_cause != cause || job.status.expected != expected {
-            tx.modify::<Job>(&job.id, |job| {
-                job.status.reason = reason;
-                job.status.wait_cause = cause;
-                job.status.expected = expected;
-            })?;
-        }
-    }
-    Ok(())
-}
-
-fn wait_cause<I>(job: &Job, reason: &PendingReason<I>, now: Timestamp) -> Option<WaitCause> {
-    match reason {
-        PendingReason::Behind(_) => Some(WaitCause::Priority),
-        PendingReason::ArrayFull(_) => Some(WaitCause::ArrayLimit),
-        PendingReason::Quota(_) => Some(WaitCause::Quota),
-        PendingReason::Blocked(_) if job.status.held => None,
-        PendingReason::Blocked(_) if job.spec.begin.is_some_and(|begin| begin > now) => Some(WaitCause::BeginTime),
-        PendingReason::Blocked(_) if waits_for_others(job) => Some(WaitCause::Dependency),
-        _ => None,
-    }
+    reasons::record(tx, plan.stays, gate, view.now)
 }

@@ -34,32 +34,52 @@ pub(crate) fn settle(
     now: Timestamp,
     uses: &DeviceUsageTracker,
 ) -> Result<Option<Timestamp>, StoreError> {
-    let open: Vec<&Arc<Job>> = tx.open_jobs().collect();
-    // Check dependencies against the state before this pass: jobs that end below wake the queue again.
-    let others = JobStateIndex::of(tx, &open);
-    let open: Vec<_> = open.into_iter().map(|job| (job.clone(), others.check_dependencies(job, now))).collect();
     let mut wake: Option<Timestamp> = None;
     let mut alarm = |at: Timestamp| wake = Some(wake.map_or(at, |known: Timestamp| known.min(at)));
-    for (job, depends) in open {
-        if job.status.state == JobState::Running {
-            preemptible_from(tx, &job).filter(|at| *at > now).into_iter().for_each(&mut alarm);
-            if job.spec.replica.is_none() {
-                running(tx, &job, now, uses, &mut alarm)?;
-            }
-        } else if let Some(deadline) = job.spec.deadline.filter(|deadline| *deadline <= now) {
-            let reason = format!("its deadline passed at {deadline} before it could start");
-            close(tx, &job, JobState::TimedOut, reason, None, now)?;
-        } else if let DependencyStatus::Never(other) = depends {
-            let reason = format!("the dependency on job {other} can never be satisfied");
-            close(tx, &job, JobState::Cancelled, reason, None, now)?;
-        } else {
-            let begin = job.spec.begin.filter(|begin| *begin > now);
-            let met = if let DependencyStatus::Waits(_, until) = depends { until } else { None };
-            let retry = start_pause::current(&job, now).map(|failed| failed.retry_at);
-            [job.spec.deadline, begin, met, retry].into_iter().flatten().for_each(&mut alarm);
+
+    // Check dependencies against the state before this pass: jobs that end below wake the queue again.
+    for (job, into, reason) in hopeless_jobs(tx, now, &mut alarm) {
+        close(tx, &job, into, reason, None, now)?;
+    }
+
+    let jobs: Vec<Arc<Job>> = tx.job_index().running().cloned().collect();
+    for job in jobs {
+        preemptible_from(tx, &job).filter(|at| *at > now).into_iter().for_each(&mut alarm);
+        if job.spec.replica.is_none() {
+            running(tx, &job, now, uses, &mut alarm)?;
         }
     }
     Ok(wake)
+}
+
+/// Returns the waiting jobs that can no longer start, each with its final state and the reason.
+fn hopeless_jobs(
+    tables: &Tables,
+    now: Timestamp,
+    alarm: &mut impl FnMut(Timestamp),
+) -> Vec<(Arc<Job>, JobState, String)> {
+    let index = tables.job_index();
+    let others = JobStateIndex::of(tables);
+    let mut hopeless = Vec::new();
+
+    for run in index.waiting().flat_map(|run| index.split(run, |job| others.last_index_alike(job))) {
+        let job = run.first;
+        let depends = others.check_dependencies(job, now);
+
+        let (into, reason) = if let Some(deadline) = job.spec.deadline.filter(|deadline| *deadline <= now) {
+            (JobState::TimedOut, format!("its deadline passed at {deadline} before it could start"))
+        } else if let DependencyStatus::Never(other) = depends {
+            (JobState::Cancelled, format!("the dependency on job {other} can never be satisfied"))
+        } else {
+            let begin = job.spec.begin.filter(|begin| *begin > now);
+            let met = if let DependencyStatus::Waits(_, until) = depends { until } else { None };
+            let retry = start_pause::current(job, now).map(|failed| failed.retry_at);
+            [job.spec.deadline, begin, met, retry].into_iter().flatten().for_each(&mut *alarm);
+            continue;
+        };
+        hopeless.extend(index.jobs_in(run).map(|job| (job.clone(), into, reason.clone())));
+    }
+    hopeless
 }
 
 /// Returns when a running job's `min_run_minutes` end, if its partition has them.

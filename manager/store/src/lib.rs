@@ -19,6 +19,7 @@ mod error;
 #[cfg(test)]
 mod frozen_tests;
 mod id_set;
+mod job_index;
 mod legacy;
 mod optional;
 mod packed;
@@ -35,8 +36,9 @@ mod watch;
 pub use archive::{ArchivedAttempt, ArchivedTask, AttemptRecords, JobInput};
 pub use change::{RecordChange, decode_changes, encode_changes};
 pub use error::{DecodeError, ProposeError, StoreError};
+pub use job_index::{JobIndex, JobRun};
 pub use propose::{InMemoryProposer, Proposal, Proposer};
-pub use record::{AnyRecord, Record, RecordIndex, RecordKind};
+pub use record::{AnyRecord, DerivedIndex, Record, RecordIndex, RecordKind};
 pub use shelf::Shelved;
 pub use snapshot::encode_snapshot;
 pub use store::{CommitStats, Store};

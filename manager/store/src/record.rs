@@ -18,7 +18,7 @@ use serde::{
     de::{Error as _, MapAccess, Visitor},
 };
 
-use crate::{ArchivedAttempt, Table, Tables};
+use crate::{ArchivedAttempt, JobIndex, Table, Tables};
 
 /// A kind of record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -107,9 +107,19 @@ pub(crate) mod subset {
     pub(crate) const QUEUED_SERVICES: &str = "queued";
 }
 
+/// What a table knows about its records beyond their keys.
+pub trait DerivedIndex<T>: Clone + Default + fmt::Debug + Send + Sync {
+    fn update(&mut self, before: Option<&T>, now: Option<&Arc<T>>);
+}
+
+impl<T> DerivedIndex<T> for () {
+    fn update(&mut self, _before: Option<&T>, _now: Option<&Arc<T>>) {}
+}
+
 /// A type that the store keeps a table of.
 pub trait Record: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     type Id: Clone + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static;
+    type Derived: DerivedIndex<Self>;
     const KIND: RecordKind;
     /// Whether the names of records of this kind must be unique.
     const UNIQUE_NAME: bool;
@@ -127,8 +137,17 @@ pub trait Record: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     fn table_mut(tables: &mut Tables) -> &mut Table<Self>;
 }
 
+macro_rules! type_or_unit {
+    () => {
+        ()
+    };
+    ($type:ty) => {
+        $type
+    };
+}
+
 macro_rules! records {
-    ($($variant:ident($type:ty, $id:ty, $field:ident, unique: $unique:literal, |$this:ident| $keys:expr)),* $(,)?) => {
+    ($($variant:ident($type:ty, $id:ty, $field:ident, unique: $unique:literal, $(derived: $derived:ty,)? |$this:ident| $keys:expr)),* $(,)?) => {
         /// A record of any kind.
         #[derive(Debug, Clone, Serialize)]
         #[serde(tag = "kind", content = "record", rename_all = "lowercase")]
@@ -155,6 +174,7 @@ macro_rules! records {
 
         $(impl Record for $type {
             type Id = $id;
+            type Derived = type_or_unit!($($derived)?);
             const KIND: RecordKind = RecordKind::$variant;
             const UNIQUE_NAME: bool = $unique;
             fn id(&self) -> &$id { &self.id }
@@ -237,7 +257,7 @@ records! {
         |this| named(&this.spec.name, this.project.as_deref())),
     Secret(Secret, SecretId, secrets, unique: true, |this| named(&this.name, None)),
     Config(Config, ConfigId, configs, unique: true, |this| named(&this.name, None)),
-    Job(Job, JobId, jobs, unique: false, |this| {
+    Job(Job, JobId, jobs, unique: false, derived: JobIndex, |this| {
         let mut keys = named(&this.spec.name, None);
         if !this.status.state.is_final() {
             keys.push((RecordIndex::Subset, subset::OPEN_JOBS));

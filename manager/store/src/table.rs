@@ -16,8 +16,8 @@ use hoist_proto::{
 };
 
 use crate::{
-    AnyRecord, ArchivedAttempt, Record, RecordChange, RecordEvent, RecordIndex, RecordKind, id_set::IdSet,
-    record::subset, shelf::Shelf, texts::TaskStringInterner,
+    AnyRecord, ArchivedAttempt, DerivedIndex, JobIndex, Record, RecordChange, RecordEvent, RecordIndex, RecordKind,
+    id_set::IdSet, record::subset, shelf::Shelf, texts::TaskStringInterner,
 };
 
 /// How many jobs of its name a finished job is compared with, to share a definition with one.
@@ -29,11 +29,12 @@ pub struct Table<T: Record> {
     rows: BTreeMap<T::Id, Arc<T>>,
     /// One map for each [`RecordIndex`].
     index: [HashMap<String, IdSet<T::Id>>; RecordIndex::COUNT],
+    derived: T::Derived,
 }
 
 impl<T: Record> Default for Table<T> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), index: Default::default() }
+        Self { rows: BTreeMap::new(), index: Default::default(), derived: T::Derived::default() }
     }
 }
 
@@ -70,12 +71,14 @@ impl<T: Record> Table<T> {
     pub(crate) fn insert(&mut self, record: Arc<T>) -> Option<Arc<T>> {
         let before = self.rows.insert(record.id().clone(), record.clone());
         self.index(before.as_deref(), Some(&record));
+        self.derived.update(before.as_deref(), Some(&record));
         before
     }
 
     pub(crate) fn remove(&mut self, id: &T::Id) -> Option<Arc<T>> {
         let record = self.rows.remove(id)?;
         self.index(Some(&record), None);
+        self.derived.update(Some(&record), None);
         Some(record)
     }
 
@@ -265,6 +268,10 @@ impl Tables {
         &self.jobs
     }
 
+    pub fn job_index(&self) -> &JobIndex {
+        &self.jobs.derived
+    }
+
     pub fn archived_attempts(&self) -> &Table<ArchivedAttempt> {
         &self.archived_attempts
     }
@@ -433,9 +440,8 @@ impl Tables {
                 AnyRecord::Job(job)
             }
             AnyRecord::Job(mut job) if job.status.state.is_final() => {
-                let mut namesakes = self.jobs.by(RecordIndex::Name, &job.spec.name).take(MAX_COMPARED_NAMESAKES);
-                if let Some(twin) = namesakes.find(|other| other.array.is_none() && other.spec == job.spec) {
-                    Arc::make_mut(&mut job).spec = twin.spec.clone();
+                if let Some(spec) = self.equal_spec(&job) {
+                    Arc::make_mut(&mut job).spec = spec;
                 }
                 AnyRecord::Job(job)
             }
@@ -447,6 +453,11 @@ impl Tables {
             }
             other => other,
         }
+    }
+
+    fn equal_spec(&self, job: &Job) -> Option<Arc<JobSpec>> {
+        let mut namesakes = self.jobs.by(RecordIndex::Name, &job.spec.name).take(MAX_COMPARED_NAMESAKES);
+        namesakes.find(|other| other.array.is_none() && other.spec == job.spec).map(|twin| twin.spec.clone())
     }
 
     /// Inserts a record as it is.

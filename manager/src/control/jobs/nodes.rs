@@ -20,7 +20,7 @@ impl ControlApi {
     pub fn queue_nodes(&self) -> Vec<QueueNode> {
         let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
-            let view = QueuePassView::of(tables, now, None);
+            let view = QueuePassView::with_waiting(tables, now, &[]);
             let bookings = view.input().bookings;
             let mut nodes: Vec<QueueNode> = Vec::new();
             for ((place, node), load) in view.nodes.iter().enumerate().zip(view.loads(tables)) {
@@ -117,7 +117,7 @@ fn reason(node: &Node) -> String {
 /// Counts a node's devices by the names with which `--gres` requests them.
 fn gres(tables: &Tables, node: &Node, blocked: &[String]) -> BTreeMap<String, DeviceCounts> {
     let assigned: Vec<_> =
-        tables.tasks_on(&node.id).filter(|task| holds_devices(task)).flat_map(|task| &task.devices).collect();
+        tables.active_tasks_on(&node.id).filter(|task| holds_devices(task)).flat_map(|task| &task.devices).collect();
     let mut counts: BTreeMap<String, DeviceCounts> = BTreeMap::new();
     for kind in &node.description.devices {
         let class = kind.name.rsplit('/').next().unwrap_or(&kind.name);

@@ -55,7 +55,7 @@ fn throttle_array(tx: &mut Tx<'_>, member: &Job, at_once: u32) -> Result<(), Con
         return Err(ControlError::invalid(format!("cannot limit the running jobs of {label}: it is not an array")));
     }
 
-    let ids: Vec<_> = tx.jobs().iter().filter(|job| job.number == member.number).map(|job| job.id.clone()).collect();
+    let ids: Vec<_> = tx.job_index().with_number(member.number).map(|job| job.id.clone()).collect();
     for id in ids {
         tx.modify::<Job>(&id, |job| job.array.iter_mut().for_each(|array| array.at_once = at_once))?;
     }
