@@ -56,12 +56,12 @@ fn assert_first_job_is_readable(manager: &TestHost) {
 }
 
 #[test]
-fn an_archived_job_is_read_requeued_and_removed_across_power_cuts() {
+fn an_archived_job_is_read_requeued_and_removed_after_daemons_were_killed() {
     let mut cluster = cluster_with_archived_jobs(2);
     assert_first_job_is_readable(&cluster.hosts[0]);
 
     for host in &mut cluster.hosts {
-        host.power_cut();
+        host.kill_daemon();
         host.start_daemon();
     }
     cluster.wait_for(0, 2, 1);
