@@ -220,7 +220,7 @@ impl JobIndex {
         count_down(&mut self.counts_by_number, (job.number, job.status.state));
     }
 
-    /// Decides anew where runs begin and end next to a job that has changed, or is gone.
+    /// Decides again where runs begin and end next to a job that has changed, or is gone.
     fn relink(&mut self, key: JobKey) {
         let before = self.jobs.range(..key).next_back().map(|(_, job)| job);
         let this = self.jobs.get(&key);
