@@ -21,6 +21,7 @@ mod log;
 mod membership_tests;
 mod node;
 mod pace;
+mod proposals;
 mod raft_handle;
 mod reads;
 mod replay;

@@ -21,8 +21,8 @@ use self::compaction::{Compaction, with_tables};
 pub use self::compaction::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
 use crate::{
     LogBootstrap, LogEnd, LogError, RaftDiskLog, RaftLeaderStatus, RaftMemberStatus, RaftNodeConfig, RaftStartError,
-    RaftTransport, SimulatedEnvironment, log::LogWriteBatch, pace::ElectionBackoff, reads::PendingReads,
-    replay::replay, slog_to_tracing, waiter::ProposalWaiter,
+    RaftTransport, SimulatedEnvironment, log::LogWriteBatch, pace::ElectionBackoff, proposals::PendingProposals,
+    reads::PendingReads, replay::replay, slog_to_tracing, waiter::ProposalWaiter,
 };
 
 /// The minimum number of ticks that a follower waits for a leader before it starts an election; the maximum is twice as
@@ -38,8 +38,7 @@ const MAX_PROPOSAL_BYTES: usize = 32 << 20;
 pub(crate) struct RaftNode {
     raw: RawNode<RaftDiskLog>,
     store: Store,
-    /// By term and number of the proposal. Every manager numbers its own proposals, so the number alone is ambiguous.
-    waiting: BTreeMap<(u64, u64), ProposalWaiter>,
+    proposals: PendingProposals,
     reads: PendingReads,
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
@@ -93,7 +92,7 @@ impl RaftNode {
         let mut node = Self {
             raw,
             store,
-            waiting: BTreeMap::new(),
+            proposals: PendingProposals::default(),
             reads: PendingReads::new(),
             joined: false,
             compaction: Compaction::Idle,
@@ -150,6 +149,7 @@ impl RaftNode {
         for question in self.reads.due_for_retry(self.ticks) {
             self.raw.read_index(question);
         }
+        self.proposals.tick(self.is_leader().then_some(self.raw.raft.term));
     }
 
     /// A manager can win an election before it has applied its own removal. Raft then drops all of its proposals, while its
@@ -196,7 +196,7 @@ impl RaftNode {
             self.next_proposal += 1;
             match self.raw.propose(id.to_be_bytes().to_vec(), data) {
                 Ok(()) => {
-                    self.waiting.insert((self.raw.raft.term, id), waiter);
+                    self.proposals.begin(self.raw.raft.term, id, waiter);
                     return;
                 }
                 Err(err) => {
@@ -240,7 +240,7 @@ impl RaftNode {
             let _ = waiter.send(Err(ProposeError::Dropped));
             return;
         }
-        self.waiting.insert((self.raw.raft.term, id), waiter);
+        self.proposals.begin(self.raw.raft.term, id, waiter);
     }
 
     /// Requests the commit index from the leader; the waiter is notified when that index has been applied here.
@@ -332,9 +332,6 @@ impl RaftNode {
             self.apply(light.take_committed_entries())?;
             self.raw.advance_apply();
             self.reads.applied(self.raw.raft.raft_log.applied);
-            if !self.is_leader() {
-                self.fail_proposals(&ProposeError::Dropped);
-            }
         }
 
         let applied = self.raw.raft.raft_log.applied;
@@ -345,22 +342,8 @@ impl RaftNode {
 
     /// Fails all pending requests.
     pub(crate) fn fail_waiting(&mut self, err: &ProposeError) {
-        self.fail_proposals(err);
+        self.proposals.fail(err);
         self.reads.fail(err);
-    }
-
-    fn fail_proposals(&mut self, err: &ProposeError) {
-        for waiter in std::mem::take(&mut self.waiting).into_values() {
-            let _ = waiter.send(Err(err.clone()));
-        }
-    }
-
-    fn answer(&mut self, entry: &Entry) {
-        if let Ok(id) = <[u8; 8]>::try_from(entry.context.as_ref())
-            && let Some(waiter) = self.waiting.remove(&(entry.term, u64::from_be_bytes(id)))
-        {
-            let _ = waiter.send(Ok(entry.index));
-        }
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), RaftStartError> {
@@ -392,7 +375,7 @@ impl RaftNode {
                     self.apply_conf(&change, entry.index)?;
                 }
             }
-            self.answer(&entry);
+            self.proposals.applied(&entry);
         }
         Ok(())
     }

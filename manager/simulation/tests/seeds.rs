@@ -38,7 +38,8 @@ fn invariants_hold_after_the_loss_of_the_majority() {
 
 #[test]
 fn invariants_hold_with_five_managers() {
-    let seen = all_hold(&SimulationSetup { managers: 5, ..short() }, 2..=7);
+    let mut seen = all_hold(&SimulationSetup { managers: 5, ..short() }, 2..=6);
+    seen.add(all_hold(&SimulationSetup { managers: 5, majority_loss_permille: 1000, ..short() }, 7..=7));
     assert!(seen.roles > 0 && seen.forced > 0, "{seen:?}");
 }
 

@@ -32,10 +32,11 @@ pub(super) enum Compaction {
 }
 
 impl RaftNode {
-    /// Ensures that the log no longer contains its first entry.
+    /// Ensures that the log no longer contains its first entry. No entry names the first manager, so a joiner that got
+    /// all entries instead of a snapshot would not count it, and could elect itself alone.
     pub(crate) fn prepare_for_joiners(&mut self) -> Result<(), RaftStartError> {
         if self.raw.store().base.index == 0 {
-            self.compact(1)?;
+            self.compact(0)?;
         }
         Ok(())
     }
@@ -148,11 +149,12 @@ impl RaftNode {
     fn store_snapshot(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), LogError> {
         let (index, bytes) = (snapshot.get_metadata().index, snapshot.get_data().len());
         let log = self.raw.store();
-        if index <= log.snapshot.index {
-            // A snapshot from the leader arrived in the meantime.
+        let keep_index = index.saturating_sub(keep).max(log.base.index);
+        if index < log.snapshot.index || (index == log.snapshot.index && keep_index == log.base.index) {
+            // A snapshot from the leader arrived in the meantime, or there is nothing to gain.
             return Ok(());
         }
-        let keep_index = index.saturating_sub(keep).max(log.base.index);
+
         let Ok(keep_term) = log.term_at(keep_index) else { return Ok(()) };
         tracing::debug!(index, bytes, "compacted the cluster's log");
         self.raw.mut_store().compact(snapshot, LogPosition { index: keep_index, term: keep_term })
