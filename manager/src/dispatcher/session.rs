@@ -105,6 +105,8 @@ impl Dispatcher {
         let leader = store.supported_protocol();
         let unrecorded_proxy =
             registration.description.proxy.filter(|_| store.view(Tables::protocol) < Protocol::ROUTE_RULES);
+        let (id, closed) = (SessionId::random(), CancellationToken::new());
+        let close_if_unanswered = closed.clone().drop_guard();
         let written = store
             .update(|tx| {
                 if let Some(other) = whose_key(tx, node, &registration.description) {
@@ -125,6 +127,20 @@ impl Dispatcher {
                     node.status.late = false;
                 })?;
                 registration.write(tx, node)?;
+
+                // The session begins with the write, and not after its commit, for which the caller may not wait. A ready
+                // node without a session would never be found silent, and a verdict in between would miss that it is back.
+                let now = Instant::now();
+                let session = AgentSession {
+                    node: node.clone(),
+                    deadline: now + self.down_after(),
+                    late: Some(now + self.late_after()),
+                    closed: closed.clone(),
+                    instance,
+                    rival: None,
+                    unrecorded_proxy,
+                };
+                self.replace_session(id.clone(), session);
                 Ok(Ok(()))
             })
             .await;
@@ -154,33 +170,28 @@ impl Dispatcher {
             }
             Err(error) => return Err(unavailable(error)),
         }
-        let (id, closed) = (SessionId::random(), CancellationToken::new());
-        {
-            let mut sessions = self.sessions();
-            sessions.retain(|_, session| {
-                let other = session.node != *node;
-                if !other {
-                    session.closed.cancel();
-                }
-                other
-            });
-            let now = Instant::now();
-            let (deadline, late) = (now + self.down_after(), Some(now + self.late_after()));
-            sessions.insert(
-                id.clone(),
-                AgentSession {
-                    node: node.clone(),
-                    deadline,
-                    late,
-                    closed: closed.clone(),
-                    instance,
-                    rival: None,
-                    unrecorded_proxy,
-                },
-            );
+
+        // The agent could not send heartbeats during the commit.
+        self.touch(id.as_str())?;
+        Ok((id, close_if_unanswered.disarm()))
+    }
+
+    /// Makes this the only session of its node.
+    fn replace_session(&self, id: SessionId, session: AgentSession) {
+        let mut sessions = self.sessions();
+        for (_, earlier) in sessions.extract_if(.., |_, earlier| earlier.node == session.node) {
+            earlier.closed.cancel();
         }
-        self.inner.changed.notify_one();
-        Ok((id, closed))
+
+        // The end of a term clears the sessions. One that is added later would expire in the next term.
+        if self.inner.leadership.token().is_some_and(|term| !term.is_cancelled()) {
+            sessions.insert(id, session);
+            self.inner.changed.notify_one();
+        }
+    }
+
+    fn has_session(&self, node: &NodeId) -> bool {
+        self.sessions().values().any(|session| session.node == *node)
     }
 
     /// Refuses an agent while another one has the node's session and is alive.
@@ -346,15 +357,27 @@ impl Dispatcher {
         let (restarting, down) = nodes.into_iter().partition(|node| restarts.awaits(&self.inner.store, node));
 
         self.mark(restarting, |node, _| node.status.late |= node.status.state != NodeState::Down).await?;
-        self.mark(down, |node, now| set_down(node, now, why)).await
+        self.declare_down(down, why).await
+    }
+
+    /// Records a verdict, except for nodes that have registered since it was reached. This is checked in the transaction,
+    /// where registrations begin their sessions too, so that neither can overtake the other.
+    async fn declare_down(&self, nodes: Vec<NodeId>, why: &str) -> Result<(), StoreError> {
+        self.mark(nodes, |node, now| {
+            if self.has_session(&node.id) {
+                tracing::info!(node = %node.id, "the node is not declared down, because it has just registered");
+            } else {
+                set_down(node, now, why);
+            }
+        })
+        .await
     }
 
     /// Marks the nodes as down that have not come back from their restart in time.
     async fn end_overdue_restarts(&self, restarts: &mut AwaitedRestarts) -> Result<(), StoreError> {
-        let has_session = |node: &NodeId| self.sessions().values().any(|session| session.node == *node);
-        let overdue = restarts.take_overdue(&self.inner.store, has_session);
+        let overdue = restarts.take_overdue(&self.inner.store, |node| self.has_session(node));
 
-        self.mark(overdue, |node, now| set_down(node, now, "the node has not come back from its restart")).await
+        self.declare_down(overdue, "the node has not come back from its restart").await
     }
 
     async fn mark_silent_as_late(&self) -> Result<(), StoreError> {
@@ -476,3 +499,6 @@ impl Dispatcher {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
