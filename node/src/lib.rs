@@ -193,6 +193,22 @@ impl Member {
         now.leadership.filter(|leadership| !leadership.leads())?.remote_leader().map(|(node, _)| node)
     }
 
+    /// Returns whether this node is one of a cluster's managers, but not their leader.
+    pub fn is_follower(&self) -> bool {
+        let now = self.now();
+        now.place.is_some() && now.leadership.is_some_and(|leadership| !leadership.leads())
+    }
+
+    /// Like [`Self::other_leader`], for a change: waits for an election that is under way or due. Without that, a change
+    /// could go to a lost leader, or be refused by a new one that has yet to apply its predecessor's last writes.
+    #[hoist_toolbox::boxed]
+    pub async fn other_leader_for_change(&self) -> Option<NodeId> {
+        if self.is_follower() {
+            self.caught_up().await;
+        }
+        self.other_leader()
+    }
+
     /// Waits until this node has received everything that was acknowledged before the call, and returns whether it has.
     /// On a manager that cannot reach a leader, the result is false.
     #[hoist_toolbox::boxed]

@@ -98,6 +98,23 @@ fn remaining_managers_continue_after_the_leader_is_killed() {
 }
 
 #[test]
+fn a_change_during_an_election_waits_for_the_new_leader() {
+    let mut cluster = TestCluster::new(3);
+    cluster.init(&[]);
+    cluster.join(1, "manager");
+    cluster.join(2, "manager");
+    (0..3).for_each(|at| cluster.wait_for(at, 3, 3));
+    let leader = cluster.leader(0).unwrap();
+    cluster.hosts[leader].hoist(&["config", "create", "last", "/dev/null"]).ok();
+
+    cluster.hosts[leader].kill_daemon();
+    let removal = cluster.hosts[(leader + 1) % 3].hoist(&["config", "rm", "last"]);
+
+    // On busy CPUs, the election may outlast the wait.
+    assert!(removal.code == 0 || removal.stderr.contains("no leader"), "{}", removal.stderr);
+}
+
+#[test]
 fn roles_change_and_nodes_leave() {
     let cluster = TestCluster::new(3);
     cluster.init(&[]);

@@ -46,10 +46,12 @@ pub(super) async fn identify(
 
     if let Some(control) = state.member.control().filter(|_| is_for_queue) {
         let is_for_leader = workers::route(request).is_some_and(|route| route.place == RouteTarget::Leader);
-        let recording = match state.member.other_leader() {
+        let is_change = is_for_leader && !only_reads;
+        let leader = if is_change { state.member.other_leader_for_change().await } else { state.member.other_leader() };
+        let recording = match leader {
             Some(_) => CallerRecording::Never,
-            None if only_reads || !is_for_leader => CallerRecording::IfPossible,
-            None => CallerRecording::Required,
+            None if is_change => CallerRecording::Required,
+            None => CallerRecording::IfPossible,
         };
         let origin = origin_node(request.headers()).filter(|_| peer.speaks_for_others());
         caller = control.identify(caller, origin, recording).await?;

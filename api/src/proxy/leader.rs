@@ -20,7 +20,7 @@ pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next
         return read(&state, request, next).await;
     }
     let passed = was_forwarded(&request);
-    let Some(leader) = state.member.other_leader() else {
+    let Some(leader) = state.member.other_leader_for_change().await else {
         let lacks_leader = || state.member.is_active() && state.member.leader() == Some(0);
         let had_no_leader = lacks_leader();
         let mut response = next.run(request).await;

@@ -115,7 +115,8 @@ impl Repository<'_> {
 
     /// Stores or removes a manifest, which is for the leader to do.
     pub(super) async fn change_manifest(&self, reference: &str, request: Request) -> Result<Response, RegistryError> {
-        if let Some(leader) = self.state.member.other_leader().filter(|_| !proxy::was_forwarded(&request)) {
+        let leader = self.state.member.other_leader_for_change().await;
+        if let Some(leader) = leader.filter(|_| !proxy::was_forwarded(&request)) {
             return Ok(proxy::to_node(self.state, &leader, request).await?);
         }
         if request.method() == Method::PUT {

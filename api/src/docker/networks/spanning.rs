@@ -107,7 +107,7 @@ pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next
     if matches!(*request.method(), Method::GET | Method::HEAD) {
         return leader::read(&state, request, next).await;
     }
-    if state.member.other_leader().is_none() || was_forwarded(&request) {
+    if !state.member.is_follower() || was_forwarded(&request) {
         return next.run(request).await;
     }
     let path = request.uri().path().to_owned();
