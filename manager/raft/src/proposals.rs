@@ -3,8 +3,6 @@
 //! A proposal does not end with its leader's term: the next leader commits the entry if it has it. A leader that was only
 //! held up for a moment is often that next leader. So the caller waits until the log shows what became of the entry.
 
-use std::collections::BTreeMap;
-
 use hoist_store::ProposeError;
 use raft::eraftpb::Entry;
 
@@ -16,50 +14,51 @@ const MAX_TICKS_AFTER_TERM: u64 = 75;
 /// The proposals of one node that have been neither applied nor given up.
 #[derive(Debug, Default)]
 pub(crate) struct PendingProposals {
-    /// By term and number of the proposal. Every manager numbers its own proposals, so the number alone is ambiguous.
-    waiting: BTreeMap<(u64, u64), PendingProposal>,
+    /// These are few, as the store proposes one batch at a time.
+    waiting: Vec<PendingProposal>,
 }
 
 #[derive(Debug)]
 struct PendingProposal {
+    term: u64,
+    /// Every manager numbers its own proposals, so the number is ambiguous without the term.
+    number: u64,
     waiter: ProposalWaiter,
     ticks_after_term: u64,
 }
 
 impl PendingProposals {
     pub(crate) fn begin(&mut self, term: u64, number: u64, waiter: ProposalWaiter) {
-        self.waiting.insert((term, number), PendingProposal { waiter, ticks_after_term: 0 });
+        self.waiting.push(PendingProposal { term, number, waiter, ticks_after_term: 0 });
     }
 
     /// Answers the entry's caller, and those of earlier terms: terms only grow along the log, so their entries will not come.
     pub(crate) fn applied(&mut self, entry: &Entry) {
-        if let Ok(number) = <[u8; 8]>::try_from(entry.context.as_ref())
-            && let Some(proposal) = self.waiting.remove(&(entry.term, u64::from_be_bytes(number)))
-        {
+        let is_its_proposal = |proposal: &mut PendingProposal| {
+            proposal.term == entry.term && *entry.context == proposal.number.to_be_bytes()
+        };
+        for proposal in self.waiting.extract_if(.., is_its_proposal) {
             proposal.answer(Ok(entry.index));
         }
 
-        for (_, overtaken) in self.waiting.extract_if(..(entry.term, 0), |_, _| true) {
+        for overtaken in self.waiting.extract_if(.., |proposal| proposal.term < entry.term) {
             overtaken.answer(Err(ProposeError::Dropped));
         }
     }
 
     /// Gives up the proposals that no later leader has decided in time. `led_term` is the term that this node leads.
     pub(crate) fn tick(&mut self, led_term: Option<u64>) {
-        let is_overdue = |(term, _): &(u64, u64), proposal: &mut PendingProposal| {
-            if led_term != Some(*term) {
-                proposal.ticks_after_term += 1;
-            }
-            proposal.ticks_after_term > MAX_TICKS_AFTER_TERM
-        };
+        for proposal in self.waiting.iter_mut().filter(|proposal| led_term != Some(proposal.term)) {
+            proposal.ticks_after_term += 1;
+        }
 
-        for (_, overdue) in self.waiting.extract_if(.., is_overdue) {
+        for overdue in self.waiting.extract_if(.., |proposal| proposal.ticks_after_term > MAX_TICKS_AFTER_TERM) {
             overdue.answer(Err(ProposeError::Dropped));
         }
     }
 
     pub(crate) fn fail(&mut self, err: &ProposeError) {
-        for proposal in std::mem::take(&mut self.waiting).into_values() {
+        for proposal in self.waiting.drain(..) {
             proposal.answer(Err(err.clone()));
         }
     }

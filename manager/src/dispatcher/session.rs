@@ -38,6 +38,16 @@ pub(crate) struct AgentSession {
     unrecorded_proxy: Option<ProxyPorts>,
 }
 
+fn end_sessions(sessions: &mut BTreeMap<SessionId, AgentSession>, node: &NodeId) {
+    sessions.retain(|_, session| {
+        let is_other = session.node != *node;
+        if !is_other {
+            session.closed.cancel();
+        }
+        is_other
+    });
+}
+
 /// Returns another node that has announced the same tunnel key. With one key for two nodes, encrypted traffic would
 /// reach only one of them, or neither.
 fn whose_key(tables: &Tables, node: &NodeId, description: &NodeDescription) -> Option<NodeId> {
@@ -179,9 +189,7 @@ impl Dispatcher {
     /// Makes this the only session of its node.
     fn replace_session(&self, id: SessionId, session: AgentSession) {
         let mut sessions = self.sessions();
-        for (_, earlier) in sessions.extract_if(.., |_, earlier| earlier.node == session.node) {
-            earlier.closed.cancel();
-        }
+        end_sessions(&mut sessions, &session.node);
 
         // The end of a term clears the sessions. One that is added later would expire in the next term.
         if self.inner.leadership.token().is_some_and(|term| !term.is_cancelled()) {
@@ -453,13 +461,7 @@ impl Dispatcher {
             if calling * 2 < all && !is_silent_manager {
                 return Ok(false);
             }
-            sessions.retain(|_, session| {
-                let other = session.node != *node;
-                if !other {
-                    session.closed.cancel();
-                }
-                other
-            });
+            end_sessions(&mut sessions, node);
         }
         self.mark_down(vec![node.clone()], "the node's machine does not answer", restarts).await?;
         Ok(true)
