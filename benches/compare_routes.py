@@ -123,7 +123,7 @@ class RouteGroups(GroupBase):
         hoist = self.engines[0]
         self.up("wake", {"image": "busybox", "init": True, "command": "httpd -f -h /etc", "x-hoist-route": HOST, "x-hoist-scale": {"idle": "1s"}})
         for _ in range(10):
-            seconds_until(lambda: not hoist.run("ps", "-aq", "-f", "name=wake"), pause=0.2)
+            seconds_until(lambda: not hoist.run("ps", "-q", "-f", "name=wake"), pause=0.2)
             time.sleep(0.3)
             took = self.sh("curl", "-sfo", "/dev/null", "-w", "%{time_total}", f"http://{HOST}/passwd")
             self.table.add("first answer of a sleeping busybox httpd", "hoist", float(took) * 1000)
