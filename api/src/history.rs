@@ -10,7 +10,7 @@ mod subject;
 use std::sync::Arc;
 
 use axum::{
-    extract::{MatchedPath, Request, State as With},
+    extract::{MatchedPath, Request, State},
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -37,7 +37,7 @@ pub(crate) fn requester() -> Option<Arc<str>> {
 }
 
 /// Records a request that may change something, and lets its handler act in the name of its user.
-pub(crate) async fn record_change(With(state): With<ApiState>, request: Request, next: Next) -> Response {
+pub(crate) async fn record_change(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>();
     let action = route.and_then(|route| {
         let of_member = || access::rights().and_then(|_| Action::of_member(request.method(), route.as_str()));

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{extract::State as With, http::HeaderMap};
+use axum::{extract::State, http::HeaderMap};
 use hoist_engine::{ContainerAction, Histogram};
 use tokio::sync::Semaphore;
 
@@ -48,7 +48,7 @@ fn scrape_timeout(headers: &HeaderMap) -> Option<Duration> {
 
 /// `GET /hoist/v1/node/metrics`: this node's part of `nodes=all`. The cluster's objects are counted only by the manager
 /// that asks, so that sums are right.
-pub(crate) async fn for_manager(With(state): With<ApiState>) -> Result<String, ApiError> {
+pub(crate) async fn for_manager(State(state): State<ApiState>) -> Result<String, ApiError> {
     Ok(of_node(&state).await?.0)
 }
 

@@ -6,7 +6,7 @@
 use axum::{
     Json, Router,
     body::Body,
-    extract::{Path, Query, State as With},
+    extract::{Path, Query, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
     routing::get,
@@ -32,14 +32,14 @@ struct ImageLookupQuery {
 }
 
 async fn find(
-    With(images): With<ImageStore>,
+    State(images): State<ImageStore>,
     Query(asked): Query<ImageLookupQuery>,
 ) -> Result<Json<ImageLookupResponse>, ApiError> {
     Ok(Json(ImageLookupResponse { id: images.get(&asked.name).await?.id.to_string() }))
 }
 
 async fn serve(
-    With(images): With<ImageStore>,
+    State(images): State<ImageStore>,
     Path(path): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {

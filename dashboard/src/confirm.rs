@@ -14,7 +14,7 @@ use askama::Template;
 use axum::{
     RequestExt,
     body::Body,
-    extract::{MatchedPath, RawPathParams, Request, State as With},
+    extract::{MatchedPath, RawPathParams, Request, State},
     http::{HeaderMap, Method, header},
     middleware::Next,
 };
@@ -109,7 +109,7 @@ async fn plan_for(
 }
 
 /// Answers a request for an action with its plan, unless the request confirms that plan.
-pub async fn require_plan(With(app): With<DashboardApp>, mut request: Request, next: Next) -> PageResult {
+pub async fn require_plan(State(app): State<DashboardApp>, mut request: Request, next: Next) -> PageResult {
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
     if request.method() != Method::POST || HARMLESS_ROUTES.contains(&route) || EDITOR_ROUTES.contains(&route) {
         return Ok(next.run(request).await);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     middleware::Next,
     response::Response,
 };
@@ -24,7 +24,7 @@ pub struct ContactBanner {
 }
 
 /// Checks the contact to the cluster before each page. Visitors without a session learn nothing about it.
-pub async fn check(With(app): With<DashboardApp>, request: Request, next: Next) -> Response {
+pub async fn check(State(app): State<DashboardApp>, request: Request, next: Next) -> Response {
     if request.extensions().get::<Arc<BrowserSession>>().is_none() {
         return next.run(request).await;
     }

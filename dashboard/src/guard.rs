@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header},
     middleware::Next,
     response::{IntoResponse, Response},
@@ -40,7 +40,7 @@ const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
 ];
 
 /// Rejects requests that fail the checks, and adds the session to the others.
-pub async fn guard(With(door): With<DashboardEndpoint>, mut request: Request, next: Next) -> Response {
+pub async fn guard(State(door): State<DashboardEndpoint>, mut request: Request, next: Next) -> Response {
     let mut response = match check(&door, &request) {
         Ok(session) => {
             door.app.samples.mark_viewed();

@@ -7,7 +7,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     Extension,
-    extract::State as With,
+    extract::State,
     http::HeaderMap,
     response::{
         IntoResponse, Response,
@@ -28,7 +28,7 @@ const MAX_LINES_PER_BATCH: usize = 200;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn live(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
     headers: HeaderMap,

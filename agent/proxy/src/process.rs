@@ -133,7 +133,7 @@ impl ProxyProcess {
     async fn run(self, control: UnixListener) -> io::Result<()> {
         let (http, https) = (self.listeners[0].try_clone()?, self.listeners[1].try_clone()?);
         let (daemon, seconds) = tokio::select! {
-            retired = self.obey_daemons(control) => retired,
+            retired = self.serve_daemons(control) => retired,
             failed = self.server.accept(http, false) => return failed,
             failed = self.server.accept(https, true) => return failed,
             () = self.keep_house() => return Ok(()),
@@ -161,7 +161,7 @@ impl ProxyProcess {
     }
 
     /// Returns the connection of the daemon that has retired the proxy, and the seconds that it has left.
-    async fn obey_daemons(&self, control: UnixListener) -> (tokio::net::UnixStream, u64) {
+    async fn serve_daemons(&self, control: UnixListener) -> (tokio::net::UnixStream, u64) {
         loop {
             let Ok((mut daemon, _)) = control.accept().await else {
                 // There may be no descriptor left for the moment.
@@ -169,14 +169,14 @@ impl ProxyProcess {
                 continue;
             };
             if daemon.peer_cred().is_ok_and(|peer| peer.uid() == self.owner)
-                && let Ok(seconds) = self.obey(&mut daemon).await
+                && let Ok(seconds) = self.apply_daemon_commands(&mut daemon).await
             {
                 return (daemon, seconds);
             }
         }
     }
 
-    async fn obey(&self, daemon: &mut tokio::net::UnixStream) -> io::Result<u64> {
+    async fn apply_daemon_commands(&self, daemon: &mut tokio::net::UnixStream) -> io::Result<u64> {
         send_descriptors(&*daemon, &self.identity, &self.listeners.each_ref().map(AsFd::as_fd))?;
         let (reader, mut writer) = daemon.split();
         let (mut lines, mut reported) = (BufReader::new(reader).lines(), None::<ProxyStatus>);

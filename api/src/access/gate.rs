@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
     middleware::Next,
     response::{IntoResponse, Response},
@@ -45,7 +45,7 @@ struct Passage {
 
 /// Lets admins and the queue's users pass, and members as far as their rights go.
 pub(crate) async fn admit(
-    With((state, router)): With<(ApiState, Router)>,
+    State((state, router)): State<(ApiState, Router)>,
     mut request: Request,
     next: Next,
 ) -> Response {

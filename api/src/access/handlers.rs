@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_proto::spec::{AccessRules, AccessSummary, CreatedToken, NewToken, TokenSummary, UserRights};
@@ -10,7 +10,7 @@ use hoist_proto::spec::{AccessRules, AccessSummary, CreatedToken, NewToken, Toke
 use crate::{ApiState, body::NullPreservingBody, client_identity::ClientIdentity, error::ApiError};
 
 /// `GET /hoist/v1/access`: the caller's name and rights.
-pub async fn show(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<AccessSummary>, ApiError> {
+pub async fn show(State(state): State<ApiState>, peer: ClientIdentity) -> Result<Json<AccessSummary>, ApiError> {
     let as_admin = || UserRights { user: peer.name(), is_admin: true, ..UserRights::default() };
     let rights = super::rights().map_or_else(as_admin, |rights| UserRights::clone(&rights));
     let Some(control) = state.member.control() else {
@@ -24,13 +24,13 @@ pub async fn show(With(state): With<ApiState>, peer: ClientIdentity) -> Result<J
 }
 
 /// `GET /hoist/v1/access/rules`
-pub async fn rules(With(state): With<ApiState>) -> Result<Json<AccessRules>, ApiError> {
+pub async fn rules(State(state): State<ApiState>) -> Result<Json<AccessRules>, ApiError> {
     Ok(Json(state.control()?.access().map(|access| access.rules.clone()).unwrap_or_default()))
 }
 
 /// `PUT /hoist/v1/access/rules`: returns warnings.
 pub async fn set_rules(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     NullPreservingBody(rules): NullPreservingBody<AccessRules>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     let control = state.control()?;
@@ -44,13 +44,13 @@ pub async fn set_rules(
 }
 
 /// `GET /hoist/v1/tokens`
-pub async fn tokens(With(state): With<ApiState>) -> Result<Json<Vec<TokenSummary>>, ApiError> {
+pub async fn tokens(State(state): State<ApiState>) -> Result<Json<Vec<TokenSummary>>, ApiError> {
     Ok(Json(state.control()?.access_tokens()))
 }
 
 /// `POST /hoist/v1/tokens`
 pub async fn create_token(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     NullPreservingBody(wanted): NullPreservingBody<NewToken>,
 ) -> Result<(StatusCode, Json<CreatedToken>), ApiError> {
     Ok((StatusCode::CREATED, Json(state.control()?.create_token(wanted).await?)))
@@ -58,7 +58,7 @@ pub async fn create_token(
 
 /// `DELETE /hoist/v1/tokens/{name}`: by a user's name or a token's id. Returns what it has removed.
 pub async fn remove_tokens(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<TokenSummary>>, ApiError> {
     Ok(Json(state.control()?.remove_tokens(&name).await?))

@@ -111,11 +111,11 @@ async fn read(session: &BuildkitSession, from: &str, digest: &Digest, layout: &P
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent).map_err(|error| failed(&error))?;
     }
-    let (said, hears) = channel(1);
+    let (sender, receiver) = channel(1);
     let question = ReadContentRequest { digest: digest.to_string(), ..ReadContentRequest::default() };
-    said.send(question).await.map_err(|error| failed(&error))?;
-    drop(said);
-    let pieces = session.call_streaming::<_, ReadContentResponse>(CONTENT_READ_METHOD, store(from)?, hears).await;
+    sender.send(question).await.map_err(|error| failed(&error))?;
+    drop(sender);
+    let pieces = session.call_streaming::<_, ReadContentResponse>(CONTENT_READ_METHOD, store(from)?, receiver).await;
     let mut pieces = pieces.map_err(|status| failed(&status.message()))?;
     let mut file = tokio::fs::File::create(&path).await.map_err(|error| failed(&error))?;
     while let Some(piece) = pieces.message().await.map_err(|status| failed(&status.message()))? {
@@ -163,14 +163,14 @@ async fn write(session: &BuildkitSession, store: MetadataMap, digest: &Digest, p
         offset,
         data,
     };
-    let (said, hears) = channel(MAX_QUEUED_MESSAGES);
-    let _ = said.send(request(WriteAction::Probe, 0, Vec::new())).await;
+    let (sender, receiver) = channel(MAX_QUEUED_MESSAGES);
+    let _ = sender.send(request(WriteAction::Probe, 0, Vec::new())).await;
     let known = |status: &Status| status.code() == Code::AlreadyExists;
-    let mut answers = match session.call_streaming::<_, WriteContentResponse>(CONTENT_WRITE_METHOD, store, hears).await
-    {
-        Err(status) if known(&status) => return Ok(()),
-        answers => answers?,
-    };
+    let mut answers =
+        match session.call_streaming::<_, WriteContentResponse>(CONTENT_WRITE_METHOD, store, receiver).await {
+            Err(status) if known(&status) => return Ok(()),
+            answers => answers?,
+        };
     let reading = tokio::task::spawn_blocking(move || {
         let mut offset = 0;
         loop {
@@ -179,7 +179,7 @@ async fn write(session: &BuildkitSession, store: MetadataMap, digest: &Digest, p
             data.truncate(read);
             let action = if read == 0 { WriteAction::Commit } else { WriteAction::Write };
             // If the client has stopped reading, its response contains the reason.
-            if said.blocking_send(request(action, offset, data)).is_err() || read == 0 {
+            if sender.blocking_send(request(action, offset, data)).is_err() || read == 0 {
                 return Ok::<_, Status>(());
             }
             offset += read.cast_signed() as i64;

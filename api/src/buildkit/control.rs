@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     response::Response,
 };
 use futures_util::{Stream, StreamExt, stream};
@@ -61,7 +61,7 @@ const SESSION_CHUNK_BYTES: usize = 32 << 10;
 ///
 /// # Errors
 /// 400 for a request without an upgrade.
-pub async fn grpc(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
+pub async fn grpc(State(state): State<ApiState>, request: Request) -> Result<Response, ApiError> {
     let hijack = HijackRequest::new(request);
     if !hijack.is_upgrade() {
         return Err(ApiError::bad_request(
@@ -176,7 +176,7 @@ pub async fn run_frontend_request(
         );
         return Err(Status::unimplemented(message));
     }
-    let wish = wish(&solve.request, question).map_err(Status::invalid_argument)?;
+    let build = requested_build(&solve.request, question).map_err(Status::invalid_argument)?;
     let session = match solve.request.session.as_str() {
         "" => None,
         id => Some(state.builds.sessions.find(id).await.map_err(|error| Status::not_found(error.message))?),
@@ -188,36 +188,36 @@ pub async fn run_frontend_request(
         session,
         tell: Arc::new(move |status| teller.publish_status(status)),
     };
-    if wish.order.call.is_some() {
-        return work.describe(wish).await.map(FrontendResult::Described).map_err(Status::unknown);
+    if build.order.call.is_some() {
+        return work.describe(build).await.map(FrontendResult::Described).map_err(Status::unknown);
     }
-    let several = wish.order.platforms.len() > 1;
-    let result = work.build(wish).await.map_err(Status::unknown)?;
+    let several = build.order.platforms.len() > 1;
+    let result = work.build(build).await.map_err(Status::unknown)?;
     solve.finish(result.clone());
     // An id is a single platform's image; only a name refers to all of them.
     let image = if several { result.names.first() } else { result.image.as_ref() }.cloned();
     Ok(FrontendResult::Built { result, image })
 }
 
-fn wish(request: &SolveRequest, question: FrontendRequest) -> Result<RequestedBuild, String> {
-    let mut wish = attributes::parse_frontend_attributes(question.attributes, &question.inputs)?;
+fn requested_build(request: &SolveRequest, question: FrontendRequest) -> Result<RequestedBuild, String> {
+    let mut build = attributes::parse_frontend_attributes(question.attributes, &question.inputs)?;
     let map = |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect::<BTreeMap<_, _>>();
     let mut exporters: Vec<_> = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect();
     if exporters.is_empty() && !request.exporter.is_empty() {
         exporters.push((request.exporter.clone(), map(&request.exporter_attrs)));
     }
-    attributes::outputs(&mut wish, exporters)?;
+    attributes::outputs(&mut build, exporters)?;
     if only_for_others(request) {
-        wish.order.outputs = vec![RequestedOutput::stored_image(false)];
-        wish.order.attestations = Attestations::default();
+        build.order.outputs = vec![RequestedOutput::stored_image(false)];
+        build.order.attestations = Attestations::default();
     }
     let cache = request.cache.clone().unwrap_or_default();
     let pair = |entry: CacheOptionsEntry| (entry.r#type, entry.attrs.into_iter().collect());
-    attributes::add_caches(&mut wish.order.cache_to, cache.exports.into_iter().map(pair));
+    attributes::add_caches(&mut build.order.cache_to, cache.exports.into_iter().map(pair));
     let imports = cache.imports.into_iter().chain(question.caches);
-    attributes::add_caches(&mut wish.order.cache_from, imports.map(pair));
-    wish.order.allow.clone_from(&request.entitlements);
-    Ok(wish)
+    attributes::add_caches(&mut build.order.cache_from, imports.map(pair));
+    build.order.allow.clone_from(&request.entitlements);
+    Ok(build)
 }
 
 /// Returns whether a client that controls its build step by step requests no output. Another of its builds may use the

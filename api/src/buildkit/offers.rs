@@ -160,17 +160,17 @@ async fn forward(session: &BuildkitSession, id: &str, stream: UnixStream) {
     let Ok(value) = id.parse() else { return };
     metadata.insert("buildkit.ssh.id", value);
     let (mut reader, mut writer) = stream.into_split();
-    let (said, hears) = tokio::sync::mpsc::channel(8);
+    let (sender, receiver) = tokio::sync::mpsc::channel(8);
     let there = async move {
         let mut buffer = vec![0; 32 << 10];
         while let Ok(read @ 1..) = reader.read(&mut buffer).await {
-            if said.send(BytesMessage { data: buffer[..read].to_vec() }).await.is_err() {
+            if sender.send(BytesMessage { data: buffer[..read].to_vec() }).await.is_err() {
                 break;
             }
         }
     };
     let back = async move {
-        let mut answers = session.call_streaming::<_, BytesMessage>(FORWARD_AGENT_METHOD, metadata, hears).await?;
+        let mut answers = session.call_streaming::<_, BytesMessage>(FORWARD_AGENT_METHOD, metadata, receiver).await?;
         while let Some(message) = answers.message().await? {
             if writer.write_all(&message.data).await.is_err() {
                 break;

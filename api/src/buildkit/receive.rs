@@ -65,7 +65,7 @@ pub struct DirectorySelection<'a> {
 
 /// The transfer of one directory.
 struct DirectoryTransfer {
-    said: Sender<Packet>,
+    sender: Sender<Packet>,
     heard: Streaming<Packet>,
     /// The files in the client's order: a file's number is its index.
     stats: Vec<Stat>,
@@ -93,12 +93,12 @@ impl DirectoryTransfer {
             // Older clients would otherwise apply their own patterns.
             put(&mut metadata, "override-excludes", &["true".to_owned()])?;
         }
-        let (said, hears) = channel(SMALL_FILE_BATCH_SIZE);
+        let (sender, receiver) = channel(SMALL_FILE_BATCH_SIZE);
         let heard = session
-            .call_streaming(FILESYNC_DIFF_COPY_METHOD, metadata, hears)
+            .call_streaming(FILESYNC_DIFF_COPY_METHOD, metadata, receiver)
             .await
             .map_err(|status| failed(part.name, &status))?;
-        let mut transfer = Self { said, heard, stats: Vec::new() };
+        let mut transfer = Self { sender, heard, stats: Vec::new() };
         loop {
             let packet = transfer.next(part.name).await?;
             match (packet.r#type(), packet.stat) {
@@ -120,7 +120,7 @@ impl DirectoryTransfer {
 
     async fn say(&self, r#type: Type, id: u32) -> Result<(), ApiError> {
         let packet = Packet { r#type: r#type.into(), id, ..Packet::default() };
-        self.said.send(packet).await.map_err(|_| ApiError::bad_request("the client ended the transfer"))
+        self.sender.send(packet).await.map_err(|_| ApiError::bad_request("the client ended the transfer"))
     }
 
     /// Tells the client that everything was received, and waits until it closes the transfer.
@@ -365,8 +365,8 @@ pub async fn archive(
     metadata.insert("urlpath", format!("/{path}").parse().map_err(|_| wrong("its name is not ASCII"))?);
     metadata.insert("urlhost", tonic::metadata::MetadataValue::from_static("buildkit-session"));
     // Nothing is sent, but this direction must stay open until the response is complete.
-    let (_said, hears) = channel::<BytesMessage>(1);
-    let pieces = session.call_streaming::<_, BytesMessage>(UPLOAD_PULL_METHOD, metadata, hears).await;
+    let (_sender, receiver) = channel::<BytesMessage>(1);
+    let pieces = session.call_streaming::<_, BytesMessage>(UPLOAD_PULL_METHOD, metadata, receiver).await;
     let pieces = pieces.map_err(|status| wrong(status.message()))?;
     let pieces = pieces.map(|piece| piece.map(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other));
     unpack_context(builds, StreamReader::new(pieces)).await

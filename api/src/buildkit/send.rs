@@ -59,7 +59,7 @@ fn offered(session: &BuildkitSession) -> Result<(), ApiError> {
 /// Fails if the client reports an error.
 pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
-    let (said, hears) = channel::<BytesMessage>(MAX_QUEUED_MESSAGES);
+    let (sender, receiver) = channel::<BytesMessage>(MAX_QUEUED_MESSAGES);
     let reading = tokio::task::spawn_blocking(move || {
         let mut file = std::fs::File::open(&path).map_err(local(&path))?;
         loop {
@@ -67,14 +67,14 @@ pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Re
             let read = file.read(&mut data).map_err(local(&path))?;
             data.truncate(read);
             // If the client has stopped reading, its response contains the reason.
-            if read == 0 || said.blocking_send(BytesMessage { data }).is_err() {
+            if read == 0 || sender.blocking_send(BytesMessage { data }).is_err() {
                 return Ok::<_, ApiError>(());
             }
         }
     });
     let answer = async {
         let mut answers =
-            session.call_streaming::<_, BytesMessage>(FILESEND_DIFF_COPY_METHOD, metadata(output), hears).await?;
+            session.call_streaming::<_, BytesMessage>(FILESEND_DIFF_COPY_METHOD, metadata(output), receiver).await?;
         while answers.message().await?.is_some() {}
         Ok::<_, Status>(())
     };
@@ -89,8 +89,8 @@ pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Re
 /// Fails if the client reports an error.
 pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
-    let (said, hears) = channel::<Packet>(MAX_QUEUED_MESSAGES);
-    let (top, listed) = (root.clone(), said.clone());
+    let (sender, receiver) = channel::<Packet>(MAX_QUEUED_MESSAGES);
+    let (top, listed) = (root.clone(), sender.clone());
     let listing = tokio::task::spawn_blocking(move || {
         let mut files = Vec::new();
         list(&top, &listed, &mut files)?;
@@ -99,7 +99,8 @@ pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) 
         Ok::<_, ApiError>(files)
     });
     let answering = async {
-        let mut asks = session.call_streaming::<_, Packet>(FILESEND_DIFF_COPY_METHOD, metadata(output), hears).await?;
+        let mut asks =
+            session.call_streaming::<_, Packet>(FILESEND_DIFF_COPY_METHOD, metadata(output), receiver).await?;
         let files = match listing.await {
             Ok(Ok(files)) => files,
             Ok(Err(error)) => return Err(Status::internal(error.message)),
@@ -110,8 +111,8 @@ pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) 
                 Type::Req => {
                     let name = usize::try_from(ask.id).ok().and_then(|id| files.get(id)?.as_ref());
                     let name = name.ok_or_else(|| Status::unknown(format!("unknown file id {}", ask.id)))?;
-                    let (path, said) = (root.join(name), said.clone());
-                    let sent = tokio::task::spawn_blocking(move || content(&path, ask.id, &said)).await;
+                    let (path, sender) = (root.join(name), sender.clone());
+                    let sent = tokio::task::spawn_blocking(move || content(&path, ask.id, &sender)).await;
                     match sent {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => return Err(Status::internal(error.message)),
@@ -119,14 +120,14 @@ pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) 
                     }
                 }
                 Type::Fin => {
-                    let _ = said.send(Packet { r#type: Type::Fin.into(), ..Packet::default() }).await;
+                    let _ = sender.send(Packet { r#type: Type::Fin.into(), ..Packet::default() }).await;
                     break;
                 }
                 Type::Err => return Err(Status::unknown(String::from_utf8_lossy(&ask.data))),
                 Type::Stat | Type::Data => return Err(Status::unknown("the client sent files back")),
             }
         }
-        drop(said);
+        drop(sender);
         while asks.message().await?.is_some() {}
         Ok(())
     };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::{HeaderMap, uri::PathAndQuery},
     response::Response,
 };
@@ -231,7 +231,7 @@ impl BuildkitSessions {
 ///
 /// # Errors
 /// 400 if the request names no session or does not ask for an upgrade.
-pub async fn session(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
+pub async fn session(State(state): State<ApiState>, request: Request) -> Result<Response, ApiError> {
     let headers = request.headers().clone();
     let hijack = HijackRequest::new(request);
     if let Some(protocol) = headers.get("upgrade").filter(|protocol| !protocol.as_bytes().eq_ignore_ascii_case(b"h2c"))

@@ -58,7 +58,7 @@ pub async fn build(
         Some(id) => Some(state.builds.sessions.find(id).await?),
         None => None,
     };
-    let wish = wish(headers, query).inspect_err(|_| {
+    let build = requested_build(headers, query).inspect_err(|_| {
         // If a build is refused while its client is still opening the session, the client waits for the end of that
         // session.
         if let Some(session) = &session {
@@ -69,7 +69,7 @@ pub async fn build(
     let uploads = query.text("remote") == Some(UPLOAD_REQUEST_REMOTE);
     // Without a session or another source, the context is the request's body, as for the classic builder.
     let mut context = None;
-    if session.is_none() && !uploads && wish.files.remote.is_none() {
+    if session.is_none() && !uploads && build.files.remote.is_none() {
         context = Some(Arc::new(ReadyContext::Unpacked(build::unpack_context(&state.builds, reader(body)).await?)));
     }
     let lines = async_stream::stream! {
@@ -77,14 +77,14 @@ pub async fn build(
         let builds = state.builds.clone();
         let work = SessionBuild { state, id: name.clone(), session, tell: Arc::new(move |status| drop(tell.send(status))) };
         let building = async move {
-            let mut wish = wish;
+            let mut build = wish;
             if uploads {
                 context = Some(builds.solves.wait_for_upload(&name).await);
             }
             if let Some(context) = context {
-                wish.order.context = Some(builds.store_pending(PendingBuildData::Ready(context)));
+                build.order.context = Some(builds.store_pending(PendingBuildData::Ready(context)));
             }
-            work.build(wish).await
+            work.build(build).await
         };
         let mut building = std::pin::pin!(building);
         let result = loop {
@@ -112,7 +112,7 @@ pub async fn build(
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(with_keepalive(lines))).into_response())
 }
 
-fn wish(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiError> {
+fn requested_build(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiError> {
     let mut order = params::order(query, headers)?;
     order.outputs.clear();
     let mut files = BuildFileSources::default();
@@ -123,7 +123,7 @@ fn wish(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiE
         .text("remote")
         .filter(|remote| !remote.is_empty() && *remote != "client-session" && *remote != UPLOAD_REQUEST_REMOTE)
         .map(str::to_owned);
-    let mut wish = RequestedBuild { order, files, numbers: Vec::new() };
+    let mut build = RequestedBuild { order, files, numbers: Vec::new() };
     let exporters: Option<Vec<ExporterSpec>> = match query.text("outputs").filter(|text| !text.is_empty()) {
         Some(text) => json::from_str(text)
             .map_err(|error| ApiError::bad_request(format!("invalid value for outputs: {error}")))?,
@@ -134,8 +134,8 @@ fn wish(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiE
     if exporters.is_empty() {
         exporters.push(("moby".to_owned(), BTreeMap::new()));
     }
-    attributes::outputs(&mut wish, exporters).map_err(ApiError::bad_request)?;
-    Ok(wish)
+    attributes::outputs(&mut build, exporters).map_err(ApiError::bad_request)?;
+    Ok(build)
 }
 
 fn trace(status: &super::proto::control::StatusResponse) -> Value {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::{Json, extract::State as With};
+use axum::{Json, extract::State};
 use hoist_engine::{ContainerListOptions, FinishedJobs};
 use hoist_image::{ImageListFilter, ImageSummary};
 use hoist_proto::clock::Timestamp;
@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub async fn usage(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     params: QueryParams,
 ) -> Result<Json<DiskUsage>, ApiError> {

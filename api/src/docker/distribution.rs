@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::HeaderMap,
 };
 use hoist_image::Reference;
@@ -11,7 +11,7 @@ use super::auth;
 use crate::{ApiState, access::Confined, dto::image::DistributionInspect, error::ApiError};
 
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     Path(path): Path<String>,
     headers: HeaderMap,

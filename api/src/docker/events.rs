@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use axum::{
     body::Body,
-    extract::State as With,
+    extract::State,
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
@@ -41,7 +41,7 @@ const EVENT_FILTERS: [&str; 16] = [
 ];
 
 pub async fn events(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     headers: HeaderMap,
     params: QueryParams,

@@ -3,7 +3,7 @@
 use axum::{
     Json,
     body::Bytes,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -27,7 +27,7 @@ use crate::{
 
 /// `POST /containers/{id}/exec`.
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     JsonBody(body): JsonBody<ExecBody>,
 ) -> Result<(StatusCode, Json<ExecCreated>), ApiError> {
@@ -67,7 +67,7 @@ pub fn console_size(size: Option<(u16, u16)>) -> Option<TerminalSize> {
 
 /// `POST /exec/{id}/start`.
 pub async fn start(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     request: Request,
@@ -123,7 +123,7 @@ pub async fn start(
 
 /// `POST /exec/{id}/resize`.
 pub async fn resize(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<StatusCode, ApiError> {
@@ -132,7 +132,7 @@ pub async fn resize(
 }
 
 /// `GET /exec/{id}/json`.
-pub async fn inspect(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<ExecInspect>, ApiError> {
+pub async fn inspect(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<ExecInspect>, ApiError> {
     let info = state.engine.exec_inspect(&id).await?;
     let mut argv = info.spec.command.into_iter();
     Ok(Json(ExecInspect {

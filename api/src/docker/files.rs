@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, str::FromStr};
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -23,7 +23,7 @@ use crate::{
 };
 
 pub async fn list<T: StoredFile>(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
 ) -> Result<Json<Vec<dto::SecretOrConfig>>, ApiError> {
     swarm::require_manager(&state)?;
@@ -39,7 +39,7 @@ pub async fn list<T: StoredFile>(
 }
 
 pub async fn inspect<T: StoredFile>(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
 ) -> Result<Json<dto::SecretOrConfig>, ApiError>
 where
@@ -69,7 +69,7 @@ fn show<T: StoredFile>(file: &T) -> dto::SecretOrConfig {
 }
 
 pub async fn create<T: StoredFile>(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(body): JsonBody<dto::SecretOrConfigSpec>,
 ) -> Result<(StatusCode, Json<dto::SecretOrConfigCreated>), ApiError> {
     swarm::require_manager(&state)?;
@@ -96,7 +96,7 @@ fn decode<T: StoredFile>(data: Option<&str>) -> Result<Option<Vec<u8>>, ApiError
 }
 
 pub async fn update<T: StoredFile>(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
     JsonBody(body): JsonBody<dto::SecretOrConfigSpec>,
@@ -118,7 +118,7 @@ where
 
 /// `POST /hoist/v1/secrets/{id}/rotate`, `POST /hoist/v1/configs/{id}/rotate`.
 pub async fn rotate<T: StoredFile>(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     JsonBody(body): JsonBody<dto::RotateRequestBody>,
 ) -> Result<Json<dto::RotateResponseBody>, ApiError>
@@ -136,7 +136,10 @@ where
     }))
 }
 
-pub async fn remove<T: StoredFile>(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError>
+pub async fn remove<T: StoredFile>(
+    State(state): State<ApiState>,
+    Path(id): Path<String>,
+) -> Result<StatusCode, ApiError>
 where
     T::Id: FromStr,
 {

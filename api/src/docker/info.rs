@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::{Json, extract::State as With};
+use axum::{Json, extract::State};
 use hoist_engine::{ContainerListOptions, OciRuntime};
 use hoist_toolbox::blocking;
 
@@ -22,7 +22,7 @@ use crate::{
 pub const DOCKER_INDEX_SERVER: &str = "https://index.docker.io/v1/";
 
 pub async fn info(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     versioned: IsVersioned,
 ) -> Result<Json<SystemInfoResponse>, ApiError> {

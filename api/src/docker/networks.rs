@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_engine::EventActor;
@@ -26,7 +26,7 @@ use crate::{
     version::ApiVersion,
 };
 
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Network>>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Network>>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "driver", "id", "label", "label!", "name", "scope", "type"])?;
     let dangling = filters.flag("dangling")?;
     if let Some(bad) = filters.get("type").iter().find(|kind| !matches!(kind.as_str(), "custom" | "builtin")) {
@@ -66,7 +66,7 @@ fn fits(network: &Network, filters: &QueryFilters) -> bool {
 }
 
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,
@@ -173,7 +173,7 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
 }
 
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     JsonBody(mut body): JsonBody<dto::NetworkCreateRequest>,
 ) -> Result<(StatusCode, Json<dto::NetworkCreateResponse>), ApiError> {
@@ -269,7 +269,7 @@ fn publish(state: &ApiState, action: &str, network: &Network) {
     state.engine.events().publish("network", action, EventActor { id: network.id.clone(), attributes });
 }
 
-pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove(State(state): State<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
     if spanning::find(&state, &id).is_some() {
         return spanning::remove(&state, &id).await;
     }
@@ -279,7 +279,7 @@ pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Resu
 }
 
 pub async fn connect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     JsonBody(body): JsonBody<dto::NetworkConnectRequest>,
 ) -> Result<StatusCode, ApiError> {
@@ -291,7 +291,7 @@ pub async fn connect(
 }
 
 pub async fn disconnect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     JsonBody(body): JsonBody<dto::NetworkDisconnectRequest>,
 ) -> Result<StatusCode, ApiError> {
@@ -301,7 +301,7 @@ pub async fn disconnect(
 }
 
 pub async fn prune(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
 ) -> Result<Json<dto::NetworkPruneResponse>, ApiError> {
     let filters = params.filters()?.only(&["label", "label!", "until"])?;

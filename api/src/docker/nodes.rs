@@ -2,7 +2,7 @@
 
 use axum::{
     Extension, Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_engine::EventActor;
@@ -16,7 +16,7 @@ use crate::{
 
 /// `GET /nodes`
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     stale: Option<Extension<Contact>>,
     params: QueryParams,
 ) -> Result<Json<Vec<dto::Node>>, ApiError> {
@@ -61,7 +61,7 @@ fn named(state: &ApiState, name: String) -> String {
 
 /// `GET /nodes/{id}`
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     stale: Option<Extension<Contact>>,
     Path(name): Path<String>,
 ) -> Result<Json<dto::Node>, ApiError> {
@@ -72,7 +72,7 @@ pub async fn inspect(
 
 /// `POST /nodes/{id}/update`
 pub async fn update(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     JsonBody(body): JsonBody<dto::NodeSpec>,
@@ -93,7 +93,7 @@ pub async fn update(
 
 /// `DELETE /nodes/{id}`
 pub async fn remove(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<StatusCode, ApiError> {

@@ -1,6 +1,6 @@
 //! `/swarm`, the responses of a node outside a cluster to requests about one, and plugins, which Hoist does not have.
 
-use axum::{Json, extract::State as With, http::StatusCode};
+use axum::{Json, extract::State, http::StatusCode};
 use hoist_link::UnlockKey;
 use hoist_manager::control::{ControlApi, ControlError};
 use hoist_proto::spec::ClusterSpec;
@@ -50,7 +50,7 @@ fn locked() -> ApiError {
 }
 
 /// `GET /swarm`
-pub async fn inspect(With(state): With<ApiState>) -> Result<Json<dto::Swarm>, ApiError> {
+pub async fn inspect(State(state): State<ApiState>) -> Result<Json<dto::Swarm>, ApiError> {
     let control = manager(&state)?;
     let cluster = control.cluster()?;
     let tokens = control.tokens()?;
@@ -76,7 +76,7 @@ fn refuse_users(state: &ApiState) -> Result<(), ApiError> {
 
 /// `POST /swarm/init`
 pub async fn init(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(body): JsonBody<dto::SwarmInitRequest>,
 ) -> Result<Json<String>, ApiError> {
     refuse_users(&state)?;
@@ -149,7 +149,7 @@ fn blank() -> hoist_proto::spec::Cluster {
 
 /// `POST /swarm/join`
 pub async fn join(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(body): JsonBody<dto::SwarmJoinRequest>,
 ) -> Result<StatusCode, ApiError> {
     refuse_users(&state)?;
@@ -168,7 +168,7 @@ pub async fn join(
 }
 
 /// `POST /swarm/leave`
-pub async fn leave(With(state): With<ApiState>, params: QueryParams) -> Result<StatusCode, ApiError> {
+pub async fn leave(State(state): State<ApiState>, params: QueryParams) -> Result<StatusCode, ApiError> {
     let is_forced = params.flag("force");
     let of_sessions = ContainerListOptions { all: true, labels: vec![label::SESSION.to_owned()] };
     let mut sessions = state.engine.list(of_sessions).await?;
@@ -194,7 +194,7 @@ pub async fn leave(With(state): With<ApiState>, params: QueryParams) -> Result<S
 
 /// `POST /swarm/update`
 pub async fn update(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
     JsonBody(body): JsonBody<dto::SwarmSpec>,
 ) -> Result<StatusCode, ApiError> {
@@ -232,7 +232,7 @@ pub async fn update(
 }
 
 /// `GET /swarm/unlockkey`
-pub async fn unlock_key(With(state): With<ApiState>) -> Result<Json<dto::SwarmUnlockKey>, ApiError> {
+pub async fn unlock_key(State(state): State<ApiState>) -> Result<Json<dto::SwarmUnlockKey>, ApiError> {
     let cluster = manager(&state)?.cluster()?;
     let key = cluster.pki.and_then(|pki| pki.unlock_key).map(|key| UnlockKey(key).to_string());
     Ok(Json(dto::SwarmUnlockKey { unlock_key: key.unwrap_or_default() }))
@@ -240,7 +240,7 @@ pub async fn unlock_key(With(state): With<ApiState>) -> Result<Json<dto::SwarmUn
 
 /// `POST /swarm/unlock`
 pub async fn unlock(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(body): JsonBody<dto::SwarmUnlockKey>,
 ) -> Result<StatusCode, ApiError> {
     match state.member.membership_info().state {

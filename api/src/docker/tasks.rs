@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_manager::control::ControlApi;
 use hoist_proto::{
@@ -27,7 +27,7 @@ use crate::{
 const TASK_FILTERS: [&str; 9] =
     ["_up-to-date", "desired-state", "id", "label", "label!", "name", "node", "runtime", "service"];
 
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Task>>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Task>>, ApiError> {
     let control = swarm::manager(&state)?;
     let filters = params.filters()?.only(&TASK_FILTERS)?;
     let known = ["running", "shutdown", "accepted"];
@@ -92,7 +92,7 @@ fn fits(task: &Task, service: Option<&Service>, filters: &QueryFilters) -> bool 
         && filters.labels(labels)
 }
 
-pub async fn inspect(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<dto::Task>, ApiError> {
+pub async fn inspect(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<dto::Task>, ApiError> {
     swarm::require_manager(&state)?;
     let task = state.control()?.task(&id)?;
     let job = state.control()?.service(task.service.as_str()).is_ok_and(|service| service.spec.mode.is_job());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_engine::{EventActor, NewVolume};
@@ -26,7 +26,7 @@ pub async fn with_volumes<T: Send + 'static>(
     Ok(hoist_toolbox::blocking(move || call(&volumes)).await?)
 }
 
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<dto::VolumeList>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<dto::VolumeList>, ApiError> {
     Ok(Json(dto::VolumeList { volumes: matching(&state, &params).await?, warnings: None }))
 }
 
@@ -74,7 +74,7 @@ fn shown_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 }
 
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     OptionalBody(body): OptionalBody<dto::VolumeCreateRequest>,
 ) -> Result<(StatusCode, Json<dto::Volume>), ApiError> {
@@ -117,7 +117,7 @@ fn publish(state: &ApiState, action: &str, name: &str, attributes: BTreeMap<Stri
     state.engine.events().publish("volume", action, EventActor { id: name.to_owned(), attributes });
 }
 
-pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<dto::Volume>, ApiError> {
+pub async fn inspect(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Json<dto::Volume>, ApiError> {
     let volume = with_volumes(&state, move |volumes| volumes.inspect(&name)).await?;
     Ok(Json(show(&volume)))
 }
@@ -130,7 +130,7 @@ pub async fn update(Path(name): Path<String>) -> ApiError {
 }
 
 pub async fn remove(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<StatusCode, ApiError> {
@@ -178,7 +178,7 @@ async fn forget(state: &ApiState, names: &[String]) {
 }
 
 pub async fn prune(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     params: QueryParams,
 ) -> Result<Json<dto::VolumePruneResponse>, ApiError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use futures_util::future::join_all;
@@ -16,13 +16,13 @@ use crate::{ApiState, body::JsonBody, error::ApiError};
 const MAX_TARGET_NAME_BYTES: usize = 64;
 
 /// `GET`: the addresses, by name.
-pub async fn list(With(state): With<ApiState>) -> Result<Json<BTreeMap<String, String>>, ApiError> {
+pub async fn list(State(state): State<ApiState>) -> Result<Json<BTreeMap<String, String>>, ApiError> {
     Ok(Json(state.control()?.backup_targets().into_iter().map(|(name, target)| (name, target.address)).collect()))
 }
 
 /// `PUT /{name}`. It can be repeated: a shell has emptied the key's file by the time it would be refused.
 pub async fn add(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     JsonBody(new): JsonBody<NewBackupTarget>,
 ) -> Result<Json<AddedBackupTarget>, ApiError> {
@@ -75,12 +75,12 @@ async fn warnings(state: &ApiState, nodes: &[Node], target: &BackupTarget) -> Ve
 }
 
 /// `POST /{name}/key`, so that the audit history has it.
-pub async fn key(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<SecretText>, ApiError> {
+pub async fn key(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Json<SecretText>, ApiError> {
     Ok(Json(state.control()?.backup_target(&name)?.key))
 }
 
 /// `DELETE /{name}`: forgets it; its backups stay.
-pub async fn remove(With(state): With<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove(State(state): State<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     state.control()?.remove_backup_target(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

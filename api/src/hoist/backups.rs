@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -51,14 +51,14 @@ fn follow(state: &ApiState, requested: RequestedJobs) -> Response {
 }
 
 /// `GET /hoist/v1/backups`. With `warnings`, the response also names the targets that could not be read.
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Response, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Response, ApiError> {
     let listed = state.control()?.list_backups(&state, params.text("volume"), params.text("target")).await?;
     Ok(if params.flag("warnings") { Json(listed).into_response() } else { Json(listed.backups).into_response() })
 }
 
 /// `POST /hoist/v1/backups/{name}`: backs it up now, to its own target or to `to`.
 pub async fn run(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<Response, ApiError> {
@@ -69,7 +69,7 @@ pub async fn run(
 
 /// `POST /hoist/v1/backups/{name}/restore`
 pub async fn restore(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     JsonBody(options): JsonBody<RestoreOptions>,
 ) -> Result<Response, ApiError> {
@@ -78,7 +78,7 @@ pub async fn restore(
 
 /// `POST /hoist/v1/backups/{service}/drill`
 pub async fn drill(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(service): Path<String>,
     OptionalBody(settings): OptionalBody<DrillPolicy>,
 ) -> Result<Response, ApiError> {
@@ -89,7 +89,7 @@ pub async fn drill(
 }
 
 /// `POST /hoist/v1/backup-targets/{name}/check`: reads all its data.
-pub async fn check(With(state): With<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn check(State(state): State<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     match outcome(Arc::new(state.control()?.request_check(&name).await?)).await {
         VolumeEvent::Error { message } => Err(ApiError::internal(message)),
         _ => Ok(StatusCode::NO_CONTENT),
@@ -97,12 +97,12 @@ pub async fn check(With(state): With<ApiState>, Path(name): Path<String>) -> Res
 }
 
 /// `GET /hoist/v1/backup-jobs`
-pub async fn jobs(With(state): With<ApiState>) -> Result<Json<Vec<BackupJobSummary>>, ApiError> {
+pub async fn jobs(State(state): State<ApiState>) -> Result<Json<Vec<BackupJobSummary>>, ApiError> {
     Ok(Json(state.control()?.backup_jobs()))
 }
 
 /// `POST /hoist/v1/backup-jobs/{name}/cancel`
-pub async fn cancel(With(state): With<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn cancel(State(state): State<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     state.control()?.cancel_backup_jobs(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

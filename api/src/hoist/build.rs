@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, os::fd::AsFd, sync::Arc};
 use axum::{
     Json,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -48,7 +48,7 @@ const MAX_FILE_LIST_BYTES: usize = 256 << 20;
 
 /// `POST /hoist/v1/build/contexts?key=…`: receives the list of a directory's files, and returns the missing ones.
 pub async fn begin(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     params: QueryParams,
     body: Body,
@@ -79,7 +79,7 @@ pub async fn begin(
 }
 
 /// `PUT /hoist/v1/build/contexts/{id}`: receives the files that were missing.
-pub async fn files(With(state): With<ApiState>, Path(id): Path<String>, body: Body) -> Result<StatusCode, ApiError> {
+pub async fn files(State(state): State<ApiState>, Path(id): Path<String>, body: Body) -> Result<StatusCode, ApiError> {
     let incoming = match state.builds.take(&id)? {
         PendingBuildData::Incoming(incoming) => incoming,
         other => {
@@ -100,14 +100,17 @@ pub async fn files(With(state): With<ApiState>, Path(id): Path<String>, body: Bo
 }
 
 /// `POST /hoist/v1/build/contexts/tar`: receives a context as an archive, compressed or not.
-pub async fn tar(With(state): With<ApiState>, body: Body) -> Result<Json<ContextUploadResponse>, ApiError> {
+pub async fn tar(State(state): State<ApiState>, body: Body) -> Result<Json<ContextUploadResponse>, ApiError> {
     let dir = build::unpack_context(&state.builds, reader(body)).await?;
     let id = state.builds.store_pending(PendingBuildData::Ready(Arc::new(ReadyContext::Unpacked(dir))));
     Ok(Json(ContextUploadResponse { id, missing: Vec::new() }))
 }
 
 /// `POST /hoist/v1/build/contexts/remote?url=…`: fetches a context from a URL.
-pub async fn remote(With(state): With<ApiState>, params: QueryParams) -> Result<Json<ContextUploadResponse>, ApiError> {
+pub async fn remote(
+    State(state): State<ApiState>,
+    params: QueryParams,
+) -> Result<Json<ContextUploadResponse>, ApiError> {
     let url = params.text("url").ok_or_else(|| ApiError::bad_request("missing parameter: url"))?;
     let dir = build::fetch_context(&state, url, params.flag("keep-git-dir")).await?;
     let id = state.builds.store_pending(PendingBuildData::Ready(Arc::new(ReadyContext::Unpacked(dir))));
@@ -116,7 +119,7 @@ pub async fn remote(With(state): With<ApiState>, params: QueryParams) -> Result<
 
 /// `GET /hoist/v1/build/contexts/{id}/file?path=…`: returns the Dockerfile of a context that the client does not have.
 pub async fn file(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<String, ApiError> {
@@ -126,14 +129,14 @@ pub async fn file(
 }
 
 /// `DELETE /hoist/v1/build/contexts/{id}`: removes a context that the client no longer needs.
-pub async fn forget(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn forget(State(state): State<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
     drop(state.builds.take(&id)?);
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `POST /hoist/v1/build`.
 pub async fn build(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     body: Body,
 ) -> Result<Response, ApiError> {
@@ -223,7 +226,7 @@ fn carry_out(
 
 /// `POST /hoist/v1/build/{id}/login`: receives credentials that a build has requested with [`BuildLine::Login`].
 pub async fn login(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     NullPreservingBody(answer): NullPreservingBody<BuildLoginReply>,
 ) -> Result<StatusCode, ApiError> {
@@ -277,7 +280,7 @@ fn mistake(error: dockerfile::Error) -> BuildFailure {
 
 /// `GET /hoist/v1/build/{id}/outputs/{index}`: returns an output of a build; a directory is sent as an archive.
 pub async fn output(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path((id, index)): Path<(String, usize)>,
 ) -> Result<Response, ApiError> {
     let (results, scratch) = match state.builds.take(&id)? {
@@ -312,18 +315,18 @@ pub async fn output(
 }
 
 /// `DELETE /hoist/v1/build/{id}`: removes the results, once the client has fetched what it needs.
-pub async fn drop_results(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
-    forget(With(state), Path(id)).await
+pub async fn drop_results(State(state): State<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+    forget(State(state), Path(id)).await
 }
 
 /// `GET /hoist/v1/build/cache`.
-pub async fn cache(With(state): With<ApiState>) -> Result<Json<Vec<CacheEntry>>, ApiError> {
+pub async fn cache(State(state): State<ApiState>) -> Result<Json<Vec<CacheEntry>>, ApiError> {
     Ok(Json(state.builds.door.cache().await?))
 }
 
 /// `POST /hoist/v1/build/prune`.
 pub async fn prune(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     crate::body::OptionalBody(order): crate::body::OptionalBody<BuildPruneRequest>,
 ) -> Result<Json<BuildPruneResponse>, ApiError> {
     let BuildPruneRequest { all, keep, max_used, min_free, unused_for, ids, kinds } = order;

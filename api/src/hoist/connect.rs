@@ -1,7 +1,7 @@
 //! `POST /hoist/v1/containers/{id}/connect?port=N`: upgrades the connection and forwards it to a port in the container.
 
 use axum::{
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     response::Response,
 };
 use tokio::io::BufReader;
@@ -12,7 +12,7 @@ use crate::{ApiState, error::ApiError, params::QueryParams, stream::hijack::Hija
 const COPY_BUFFER_BYTES: usize = 64 << 10;
 
 pub async fn connect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
     request: Request,

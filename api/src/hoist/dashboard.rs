@@ -7,7 +7,7 @@ use std::{pin::Pin, sync::Arc};
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 
@@ -57,33 +57,33 @@ fn dashboard(state: &ApiState) -> Result<Arc<dyn DashboardControl>, ApiError> {
 }
 
 pub async fn open(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     OptionalBody(asked): OptionalBody<DashboardOpenRequest>,
 ) -> Result<Json<DashboardOpenResponse>, ApiError> {
     Ok(Json(dashboard(&state)?.open(peer, asked).await?))
 }
 
-pub async fn close(With(state): With<ApiState>) -> Result<StatusCode, ApiError> {
+pub async fn close(State(state): State<ApiState>) -> Result<StatusCode, ApiError> {
     match dashboard(&state)?.close().await {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::not_found("the dashboard is not open")),
     }
 }
 
-pub async fn users(With(state): With<ApiState>) -> Result<Json<Vec<DashboardUser>>, ApiError> {
+pub async fn users(State(state): State<ApiState>) -> Result<Json<Vec<DashboardUser>>, ApiError> {
     Ok(Json(dashboard(&state)?.users()))
 }
 
 pub async fn add_user(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(user): JsonBody<DashboardUser>,
 ) -> Result<StatusCode, ApiError> {
     dashboard(&state)?.add_user(user).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn remove_user(With(state): With<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove_user(State(state): State<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     dashboard(&state)?.remove_user(name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use futures_util::future::join_all;
@@ -36,7 +36,7 @@ pub(super) fn reachable_nodes(state: &ApiState) -> Result<Vec<Node>, ApiError> {
 
 /// `GET /hoist/v1/projects/{name}/data`
 pub async fn of_project(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<Json<Vec<DataSummary>>, ApiError> {
@@ -97,19 +97,19 @@ pub(super) async fn find_missing_here(state: &ApiState, containers: Vec<PlannedM
 }
 
 /// `GET /hoist/v1/nodes/{id}/data`
-pub async fn of_node(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<NodeData>, ApiError> {
+pub async fn of_node(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Json<NodeData>, ApiError> {
     let control = state.control()?;
     Ok(Json(control.node_data(&control.node(&name)?.id)))
 }
 
 /// `GET /hoist/v1/node/claims`: this node's own record, which needs no manager.
-pub async fn own_claims(With(state): With<ApiState>) -> Json<Vec<Claim>> {
+pub async fn own_claims(State(state): State<ApiState>) -> Json<Vec<Claim>> {
     Json(state.engine.volumes().claims())
 }
 
 /// `POST /hoist/v1/data/forget`: lets services start without data that is missing. It deletes nothing.
 pub async fn forget(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(request): JsonBody<ForgetRequest>,
 ) -> Result<StatusCode, ApiError> {
     let control = state.control()?;

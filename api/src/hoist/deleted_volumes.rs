@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use futures_util::future::join_all;
 use hoist_engine::{EventActor, NewVolume};
@@ -98,7 +98,7 @@ impl ClusterTrash {
 }
 
 /// `GET /hoist/v1/deleted-volumes`
-pub async fn list(With(state): With<ApiState>) -> Result<Json<DeletedVolumeList>, ApiError> {
+pub async fn list(State(state): State<ApiState>) -> Result<Json<DeletedVolumeList>, ApiError> {
     let Ok(control) = state.control() else {
         let volumes = with_volumes(&state, |store| Ok(store.deleted())).await?;
         return Ok(Json(DeletedVolumeList { volumes, warnings: Vec::new() }));
@@ -111,7 +111,7 @@ pub async fn list(With(state): With<ApiState>) -> Result<Json<DeletedVolumeList>
 
 /// `POST /hoist/v1/deleted-volumes/{name}/undelete?as=NAME`: returns the name that the volume has now.
 pub async fn undelete(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(wanted): Path<String>,
     params: QueryParams,
 ) -> Result<Json<String>, ApiError> {

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use axum::{
     Json,
     body::Body,
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::{Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -28,7 +28,7 @@ use crate::{
 
 /// `GET /hoist/v1/devices`: lists this node's devices; with `nodes=all` on a manager, those of the whole cluster.
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
 ) -> Result<Json<DeviceListResponse>, ApiError> {
@@ -153,7 +153,7 @@ async fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]
 /// Sets a device aside: it is not assigned to further containers until it is returned, but its current holders keep it.
 /// The parameter `node` selects another node of the cluster.
 pub async fn set_aside(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
     JsonBody(one): JsonBody<DeviceSelectionBody>,
@@ -170,7 +170,7 @@ pub async fn set_aside(
 }
 
 pub async fn take_back(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
     JsonBody(one): JsonBody<DeviceSelectionBody>,
@@ -221,7 +221,7 @@ async fn elsewhere(
 
 /// Returns the devices of one kind as a CDI specification.
 pub async fn specification(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
 ) -> Result<Json<hoist_device::cdi::CdiSpec>, ApiError> {
     let kind = params.text("kind").unwrap_or_default().to_owned();

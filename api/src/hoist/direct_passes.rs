@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Request, State as With},
+    extract::{Request, State},
 };
 use hoist_cluster::{PassSource, VolumePass};
 use hoist_proto::{
@@ -59,13 +59,13 @@ impl NodeCall for DirectPassCall<'_> {
     }
 
     async fn answer(self, state: &ApiState) -> Result<u64, ApiError> {
-        Ok(step(With(state.clone()), JsonBody(self.1)).await?.0)
+        Ok(step(State(state.clone()), JsonBody(self.1)).await?.0)
     }
 }
 
 /// `POST /hoist/v1/volumes/{name}/pass`
 pub async fn step(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(step): JsonBody<DirectPassStep>,
 ) -> Result<Json<u64>, ApiError> {
     let store = state.engine.volumes();

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
@@ -39,7 +39,7 @@ pub(super) fn pull_options(platform: Option<&str>, auth: Option<&RegistryAuth>) 
 
 /// `POST /hoist/v1/images/fetch`: fetches an image to this node, and returns its id.
 pub async fn fetch(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(request): JsonBody<ImageFetch>,
 ) -> Result<Json<String>, ApiError> {
     let reference = Reference::parse(&request.image).map_err(invalid)?;
@@ -79,7 +79,7 @@ impl NodeCall for ImageFetch {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(fetch(With(state.clone()), JsonBody(self)).await?.0)
+        Ok(fetch(State(state.clone()), JsonBody(self)).await?.0)
     }
 }
 
@@ -122,7 +122,7 @@ pub fn with_address(state: &ApiState, image: TaskImage) -> (TaskImage, String) {
 
 /// `POST /hoist/v1/images/distribute`: makes nodes fetch an image, with a line for each that has finished.
 pub async fn distribute(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     headers: HeaderMap,
     JsonBody(request): JsonBody<ImageDistribution>,
 ) -> Result<Response, ApiError> {
@@ -156,7 +156,7 @@ pub async fn distribute(
 }
 
 /// `GET /hoist/v1/images/transfers`: this node's downloads.
-pub async fn transfers(With(state): With<ApiState>) -> Json<Vec<LayerTransfer>> {
+pub async fn transfers(State(state): State<ApiState>) -> Json<Vec<LayerTransfer>> {
     let transfer = |(_, blob, bytes): (_, ArrivingBlob, u64)| {
         let speed = bytes as f64 / blob.began.elapsed().as_secs_f64();
         let seconds_left = (bytes > 0).then(|| (blob.size.saturating_sub(bytes) as f64 / speed).ceil() as u64);
@@ -176,13 +176,13 @@ impl NodeCall for ListTransfers {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(transfers(With(state.clone())).await.0)
+        Ok(transfers(State(state.clone())).await.0)
     }
 }
 
 /// `GET /hoist/v1/jobs/{name}/transfers`: the downloads that a job's tasks wait for, with the names of their nodes.
 pub async fn job_transfers(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<(String, LayerTransfer)>>, ApiError> {

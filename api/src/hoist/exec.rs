@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     response::Response,
 };
 use hoist_engine::TerminalSize;
@@ -22,7 +22,7 @@ use crate::{
 /// How long a terminal's output may take to arrive after its process has exited.
 const LAST_OUTPUT_DELAY: Duration = Duration::from_millis(500);
 
-pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
+pub async fn exec(State(state): State<ApiState>, request: Request) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
     let hijack = HijackRequest::from_parts(parts.extensions.remove::<OnUpgrade>(), &parts.headers);
     if !hijack.is_upgrade() {

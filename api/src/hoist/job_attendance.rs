@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::HeaderMap,
 };
 use bytes::Bytes;
@@ -17,7 +17,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Sends empty lines until the client disconnects.
 pub async fn attend(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     headers: HeaderMap,
     Path(name): Path<String>,

@@ -9,7 +9,7 @@ use std::io::{BufReader, ErrorKind};
 use axum::{
     Json,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -27,7 +27,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// `POST /hoist/v1/queue/code/stamps?source=KEY`: returns the stamps of the files in the directory's last snapshot.
 /// Headers have that snapshot's name, which is empty if there is none, and the caller's limit.
 pub async fn stamps(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
 ) -> Result<Response, ApiError> {
@@ -47,7 +47,7 @@ pub async fn stamps(
 /// `POST /hoist/v1/queue/code?source=KEY[&base=NAME]`: stores a snapshot, of which the body has the changes since
 /// `base`. Answers 409 if this node does not have that one.
 pub async fn upload(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
     body: Body,
@@ -79,7 +79,7 @@ pub async fn upload(
 
 /// `GET /hoist/v1/containers/{id}/results?path=PATH`: returns files of a job as a tar archive.
 pub async fn results(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<Response, ApiError> {

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_engine::JobSignalTarget;
@@ -13,23 +13,27 @@ use crate::{ApiState, client_identity::ClientIdentity, error::ApiError, params::
 type ChangedJobs = Result<Json<Vec<String>>, ApiError>;
 
 /// `POST /hoist/v1/jobs/{name}/suspend`.
-pub async fn suspend(With(state): With<ApiState>, peer: ClientIdentity, Path(name): Path<String>) -> ChangedJobs {
+pub async fn suspend(State(state): State<ApiState>, peer: ClientIdentity, Path(name): Path<String>) -> ChangedJobs {
     Ok(Json(state.control()?.suspend_jobs(peer.caller(), &name).await?))
 }
 
 /// `POST /hoist/v1/jobs/{name}/resume`.
-pub async fn resume(With(state): With<ApiState>, peer: ClientIdentity, Path(name): Path<String>) -> ChangedJobs {
+pub async fn resume(State(state): State<ApiState>, peer: ClientIdentity, Path(name): Path<String>) -> ChangedJobs {
     Ok(Json(state.control()?.resume_jobs(peer.caller(), &name).await?))
 }
 
 /// `POST /hoist/v1/jobs/{name}/requeue-hold`.
-pub async fn requeue_hold(With(state): With<ApiState>, peer: ClientIdentity, Path(name): Path<String>) -> ChangedJobs {
+pub async fn requeue_hold(
+    State(state): State<ApiState>,
+    peer: ClientIdentity,
+    Path(name): Path<String>,
+) -> ChangedJobs {
     Ok(Json(state.control()?.requeue_and_hold_jobs(peer.caller(), &name).await?))
 }
 
 /// `POST /hoist/v1/containers/{id}/signal?signal=NAME&to=programs|script|all`.
 pub async fn signal(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<StatusCode, ApiError> {

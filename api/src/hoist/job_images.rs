@@ -3,7 +3,7 @@
 //! The parameters `name` and `key` become part of a name that only the caller's jobs can use. The names in an archive
 //! are ignored, so that it cannot replace anyone's image.
 
-use axum::{Json, body::Body, extract::State as With, http::StatusCode};
+use axum::{Json, body::Body, extract::State, http::StatusCode};
 use hoist_image::{ImportOptions, Reference};
 use hoist_proto::spec::private_image_name;
 
@@ -11,7 +11,7 @@ use crate::{ApiState, client_identity::ClientIdentity, docker::images::reader, e
 
 /// `GET`: returns the image's name if it was sent before, and keeps it for longer.
 pub async fn find(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
 ) -> Result<Json<String>, ApiError> {
@@ -23,7 +23,7 @@ pub async fn find(
 /// `POST`: stores an archive with one image, or with `rootfs=true` one with a file tree, to which `changes` apply.
 /// Returns the image's name.
 pub async fn upload(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
     body: Body,

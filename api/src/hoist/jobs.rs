@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, StatusCode},
 };
 use hoist_proto::spec::{
@@ -22,7 +22,7 @@ const SHORT_ID_DIGITS: usize = 12;
 
 /// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs, with `others=true` also those that `public_queue` shows.
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
 ) -> Result<Json<Vec<Job>>, ApiError> {
@@ -41,7 +41,7 @@ pub async fn list(
 
 /// `POST /hoist/v1/jobs`.
 pub async fn submit(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     headers: HeaderMap,
     NullPreservingBody(mut request): NullPreservingBody<JobRequest>,
@@ -95,7 +95,7 @@ pub(super) async fn with_image(
 
 /// `GET /hoist/v1/jobs/{name}`: one job, or all of an array.
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<Job>>, ApiError> {
@@ -104,7 +104,7 @@ pub async fn inspect(
 
 /// `GET /hoist/v1/jobs/{name}/tasks`: the tasks of their last attempts, by rank.
 pub async fn tasks(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<Task>>, ApiError> {
@@ -114,7 +114,7 @@ pub async fn tasks(
 /// `GET /hoist/v1/jobs/{name}/start?reason=TEXT`: responds when the job's first task has a container, when the job has
 /// ended, or when it waits for another reason than TEXT.
 pub async fn start(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
     params: QueryParams,
@@ -125,7 +125,7 @@ pub async fn start(
 
 /// `GET /hoist/v1/crons`.
 pub async fn crons(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
 ) -> Result<Json<BTreeMap<String, RecurringJob>>, ApiError> {
     Ok(Json(state.control()?.crons(&peer.caller())))
@@ -133,7 +133,7 @@ pub async fn crons(
 
 /// `POST /hoist/v1/crons`: returns the new entry's name.
 pub async fn add_cron(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     headers: HeaderMap,
     NullPreservingBody(mut spec): NullPreservingBody<CronSpec>,
@@ -147,7 +147,7 @@ pub async fn add_cron(
 
 /// `DELETE /hoist/v1/crons/{name}`.
 pub async fn remove_cron(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -157,7 +157,7 @@ pub async fn remove_cron(
 
 /// `POST /hoist/v1/crons/{name}/pause`.
 pub async fn pause_cron(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -167,7 +167,7 @@ pub async fn pause_cron(
 
 /// `POST /hoist/v1/crons/{name}/resume`.
 pub async fn resume_cron(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
@@ -177,7 +177,7 @@ pub async fn resume_cron(
 
 /// `POST /hoist/v1/jobs/{name}/wait`: responds when the jobs have ended.
 pub async fn wait(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<Job>>, ApiError> {
@@ -186,7 +186,7 @@ pub async fn wait(
 
 /// `POST /hoist/v1/jobs/{name}/cancel`.
 pub async fn cancel(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
@@ -195,7 +195,7 @@ pub async fn cancel(
 
 /// `POST /hoist/v1/jobs/{name}/update`.
 pub async fn update(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
     NullPreservingBody(change): NullPreservingBody<JobChange>,
@@ -205,7 +205,7 @@ pub async fn update(
 
 /// `POST /hoist/v1/jobs/{name}/hold`; with `owner=true`, the job's owner can release an admin's hold.
 pub async fn hold(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
     params: QueryParams,
@@ -219,7 +219,7 @@ pub async fn hold(
 
 /// `POST /hoist/v1/jobs/{name}/release`.
 pub async fn release(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
@@ -228,7 +228,7 @@ pub async fn release(
 
 /// `POST /hoist/v1/jobs/{name}/requeue`.
 pub async fn requeue(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
@@ -237,7 +237,7 @@ pub async fn requeue(
 
 /// `DELETE /hoist/v1/jobs/{name}`.
 pub async fn remove(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
@@ -245,18 +245,18 @@ pub async fn remove(
 }
 
 /// `GET /hoist/v1/queue`: the queue's rules, without the entries for users whom the caller may not see.
-pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<QueueSpec>, ApiError> {
+pub async fn rules(State(state): State<ApiState>, peer: ClientIdentity) -> Result<Json<QueueSpec>, ApiError> {
     Ok(Json(state.control()?.rules_for(&peer.caller())))
 }
 
 /// `GET /hoist/v1/queue/nodes`: the nodes, with the information that users need to submit jobs.
-pub async fn nodes(With(state): With<ApiState>) -> Result<Json<Vec<QueueNode>>, ApiError> {
+pub async fn nodes(State(state): State<ApiState>) -> Result<Json<Vec<QueueNode>>, ApiError> {
     Ok(Json(state.control()?.queue_nodes()))
 }
 
 /// `POST /hoist/v1/queue/nodes/{name}`: makes a node accept no new jobs, or accept them again.
 pub async fn change_node(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
     NullPreservingBody(change): NullPreservingBody<QueueNodeChange>,
@@ -267,7 +267,7 @@ pub async fn change_node(
 
 /// `POST /hoist/v1/queue/check`: answers whether the queue would accept a job.
 pub async fn check(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     NullPreservingBody(request): NullPreservingBody<JobRequest>,
 ) -> Result<StatusCode, ApiError> {
@@ -277,7 +277,7 @@ pub async fn check(
 
 /// `PUT /hoist/v1/queue`.
 pub async fn set_rules(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     NullPreservingBody(spec): NullPreservingBody<QueueSpec>,
 ) -> Result<StatusCode, ApiError> {
@@ -286,11 +286,11 @@ pub async fn set_rules(
 }
 
 /// `GET /hoist/v1/usage/budgets`: the device hours of accounts in the current period.
-pub async fn budgets(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<Vec<DeviceBudget>>, ApiError> {
+pub async fn budgets(State(state): State<ApiState>, peer: ClientIdentity) -> Result<Json<Vec<DeviceBudget>>, ApiError> {
     Ok(Json(state.control()?.budgets(&peer.caller())))
 }
 
 /// `GET /hoist/v1/usage`.
-pub async fn usage(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<Vec<UsageRow>>, ApiError> {
+pub async fn usage(State(state): State<ApiState>, peer: ClientIdentity) -> Result<Json<Vec<UsageRow>>, ApiError> {
     Ok(Json(state.control()?.usage(&peer.caller())))
 }

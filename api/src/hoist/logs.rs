@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use axum::{Json, extract::State as With, http::Uri};
+use axum::{Json, extract::State, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
 use hoist_engine::{
     Container, ContainerListOptions, ErrorKind, FinishedJobs, LogEntry, LogSearch, LogSelection, StreamKind,
@@ -35,7 +35,7 @@ const DEFAULT_RESULT_LIMIT: usize = 200;
 const MAX_RESULT_LIMIT: usize = 5000;
 
 pub async fn search(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
     uri: Uri,
 ) -> Result<Json<LogSearchResponse>, ApiError> {

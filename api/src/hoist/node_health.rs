@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Request, State as With},
+    extract::{Request, State},
 };
 use hoist_engine::node_health::{check_disk, examine_directory, run_script};
 use hoist_proto::spec::{DirectoryState, HealthQuery, JobDirectory, NodeFault, NodeFaultSource};
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// `POST /hoist/v1/node/health`
-pub async fn check(With(state): With<ApiState>, JsonBody(query): JsonBody<HealthQuery>) -> Json<Option<NodeFault>> {
+pub async fn check(State(state): State<ApiState>, JsonBody(query): JsonBody<HealthQuery>) -> Json<Option<NodeFault>> {
     for check in &query.checks {
         if let Err(fault) = run_script(check, NodeFaultSource::HealthCheck).await {
             return Json(Some(fault));
@@ -28,7 +28,10 @@ pub async fn check(With(state): With<ApiState>, JsonBody(query): JsonBody<Health
 }
 
 /// `POST /hoist/v1/node/directory`
-pub async fn examine(With(state): With<ApiState>, JsonBody(directory): JsonBody<JobDirectory>) -> Json<DirectoryState> {
+pub async fn examine(
+    State(state): State<ApiState>,
+    JsonBody(directory): JsonBody<JobDirectory>,
+) -> Json<DirectoryState> {
     Json(examine_directory(state.engine.data_root(), &directory).await)
 }
 
@@ -42,7 +45,7 @@ impl NodeCall for HealthQuery {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(check(With(state.clone()), JsonBody(self)).await.0)
+        Ok(check(State(state.clone()), JsonBody(self)).await.0)
     }
 }
 
@@ -55,6 +58,6 @@ impl NodeCall for JobDirectory {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(examine(With(state.clone()), JsonBody(self)).await.0)
+        Ok(examine(State(state.clone()), JsonBody(self)).await.0)
     }
 }

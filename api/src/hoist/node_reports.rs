@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     Json,
-    extract::{Request, State as With},
+    extract::{Request, State},
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -22,7 +22,7 @@ use crate::{
 const CPU_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /hoist/v1/node/condition`
-pub async fn condition(With(state): With<ApiState>) -> Json<NodeCondition> {
+pub async fn condition(State(state): State<ApiState>) -> Json<NodeCondition> {
     let disk = rustix::fs::statvfs(&state.facts().data_root).ok();
     let (disk_free, disk_total) =
         disk.map_or((0, 0), |disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
@@ -34,7 +34,7 @@ pub async fn condition(With(state): With<ApiState>) -> Json<NodeCondition> {
 
 /// `POST /hoist/v1/node/cpu`: the CPU time of those of the containers that are running.
 pub async fn cpu(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(ids): JsonBody<Vec<String>>,
 ) -> Json<BTreeMap<String, CpuReading>> {
     let read = async |id: String| {
@@ -55,7 +55,7 @@ impl NodeCall for ReadCondition {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(condition(With(state.clone())).await.0)
+        Ok(condition(State(state.clone())).await.0)
     }
 }
 
@@ -72,7 +72,7 @@ impl NodeCall for ReadCpu {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(cpu(With(state.clone()), JsonBody(self.containers)).await.0)
+        Ok(cpu(State(state.clone()), JsonBody(self.containers)).await.0)
     }
 }
 

@@ -5,7 +5,7 @@ use std::{os::fd::AsFd, time::Duration};
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
 };
 use hoist_engine::{ErrorKind, ExecSpec};
 use hoist_image::archive::{ArchiveOptions, archive};
@@ -31,7 +31,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `POST /hoist/v1/node/sessions`
 pub async fn query(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(query): JsonBody<SessionQuery>,
 ) -> Result<Json<SessionReading>, ApiError> {
     let (engine, id) = (&state.engine, &query.container);
@@ -58,7 +58,7 @@ pub async fn query(
 }
 
 /// `GET /hoist/v1/node/sessions/{id}`: the own files of a stopped container, as a layer.
-pub async fn send_files(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Body, ApiError> {
+pub async fn send_files(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Body, ApiError> {
     let (dir, mount_points) = state.engine.stopped_files(&id).await?;
     Ok(body_of(move |stream| {
         let root = fs_err::File::open(dir).map_err(failure)?;
@@ -70,13 +70,13 @@ pub async fn send_files(With(state): With<ApiState>, Path(id): Path<String>) -> 
 
 /// `PUT /hoist/v1/node/sessions/{id}`: gives a new container the layer in the body, or that of the container `from`.
 pub async fn receive_files(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
     body: Body,
 ) -> Result<(), ApiError> {
     let layer = match params.text("from") {
-        Some(from) => send_files(With(state.clone()), Path(from.to_owned())).await?,
+        Some(from) => send_files(State(state.clone()), Path(from.to_owned())).await?,
         None => body,
     };
     replace_files(&state, &id, layer).await
@@ -99,7 +99,7 @@ impl NodeCall for SessionQuery {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(query(With(state.clone()), JsonBody(self)).await?.0)
+        Ok(query(State(state.clone()), JsonBody(self)).await?.0)
     }
 }
 
@@ -120,7 +120,7 @@ pub async fn copy_session_files(state: &ApiState, from: (&Node, &str), to: (&Nod
 async fn copy_files(state: &ApiState, from: (&Node, &str), to: (&Node, &str)) -> Result<(), ApiError> {
     let ((source, old), (target, new)) = (from, to);
     let (layer, query) = if is_own(state, source) {
-        (send_files(With(state.clone()), Path(old.to_owned())).await?, String::new())
+        (send_files(State(state.clone()), Path(old.to_owned())).await?, String::new())
     } else if source.id == target.id {
         (Body::empty(), format!("?from={old}"))
     } else {

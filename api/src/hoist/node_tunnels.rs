@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_proto::spec::{Availability, DataPath, DataPathState, Node, NodeState};
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// `GET /hoist/v1/nodes/{id}/tunnels`: one result for each node to which this one has a tunnel.
 ///
 /// An echo and its reply are separate UDP flows, so one result covers both directions.
-pub async fn test(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<Vec<DataPath>>, ApiError> {
+pub async fn test(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Json<Vec<DataPath>>, ApiError> {
     let control = state.control()?;
     let deadline = Instant::now() + TUNNEL_SETUP_TIMEOUT;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Request, State as With},
+    extract::{Request, State},
 };
 use hoist_manager::control::{UserLookupError, UserLookupResult};
 use hoist_proto::spec::{Node, UserAccount, UserQuery};
@@ -20,7 +20,7 @@ use crate::{
 
 /// `POST /hoist/v1/node/users`
 pub async fn query(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(query): JsonBody<UserQuery>,
 ) -> Result<Json<Option<UserAccount>>, ApiError> {
     query.answer(&state).await.map(Json)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
-    extract::{Path, RawQuery, State as With},
+    extract::{Path, RawQuery, State},
 };
 use futures_util::future::join_all;
 use hoist_proto::spec::{ActiveTask, PathState};
@@ -17,7 +17,7 @@ use crate::{
 
 /// `GET /hoist/v1/volumes`: the volumes of all nodes, with the filters of `GET /volumes`.
 pub async fn volumes(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     RawQuery(query): RawQuery,
     params: QueryParams,
 ) -> Result<Json<VolumeList>, ApiError> {
@@ -49,7 +49,7 @@ pub async fn volumes(
 
 /// `GET /hoist/v1/nodes/{id}/tasks`: the tasks that a drain has to move.
 pub async fn active_tasks(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<ActiveTask>>, ApiError> {
     Ok(Json(state.control()?.active_tasks(&name)?))

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -14,13 +14,13 @@ use crate::{ApiState, body::JsonBody, error::ApiError};
 pub const UNCONFIRMED_DELIVERY_HEADER: &str = "hoist-delivery-unconfirmed";
 
 /// `GET /hoist/v1/notifications`
-pub async fn list(With(state): With<ApiState>) -> Result<Json<Vec<ChannelSummary>>, ApiError> {
+pub async fn list(State(state): State<ApiState>) -> Result<Json<Vec<ChannelSummary>>, ApiError> {
     Ok(Json(state.control()?.channels()))
 }
 
 /// `PUT /hoist/v1/notifications/{name}`
 pub async fn put(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     JsonBody(spec): JsonBody<ChannelSpec>,
 ) -> Result<StatusCode, ApiError> {
@@ -29,26 +29,26 @@ pub async fn put(
 }
 
 /// `DELETE /hoist/v1/notifications/{name}`
-pub async fn remove(With(state): With<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove(State(state): State<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     state.control()?.remove_channel(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `POST /hoist/v1/notifications/{name}/test`
-pub async fn test(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Response, ApiError> {
+pub async fn test(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Response, ApiError> {
     let receipt = state.control()?.test_channel(&name).await?;
     let header = (receipt == Receipt::Unconfirmed).then_some([(UNCONFIRMED_DELIVERY_HEADER, "true")]);
     Ok((StatusCode::NO_CONTENT, header, ()).into_response())
 }
 
 /// `GET /hoist/v1/mail`
-pub async fn mail(With(state): With<ApiState>) -> Result<Json<MailSummary>, ApiError> {
+pub async fn mail(State(state): State<ApiState>) -> Result<Json<MailSummary>, ApiError> {
     Ok(Json(state.control()?.mail_summary()))
 }
 
 /// `PUT /hoist/v1/mail`
 pub async fn set_mail(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(settings): JsonBody<MailSettings>,
 ) -> Result<StatusCode, ApiError> {
     state.control()?.set_mail(Some(settings)).await?;
@@ -56,7 +56,7 @@ pub async fn set_mail(
 }
 
 /// `DELETE /hoist/v1/mail`
-pub async fn remove_mail(With(state): With<ApiState>) -> Result<StatusCode, ApiError> {
+pub async fn remove_mail(State(state): State<ApiState>) -> Result<StatusCode, ApiError> {
     state.control()?.set_mail(None).await?;
     Ok(StatusCode::NO_CONTENT)
 }

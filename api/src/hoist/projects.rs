@@ -9,7 +9,7 @@ use std::{io, time::Duration};
 use axum::{
     Json,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -74,7 +74,7 @@ impl From<ControlError> for ApiError {
 }
 
 /// `GET /hoist/v1/projects`: with `unrecorded`, also those that only other tools have started.
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
     let mut projects = state.control()?.projects();
     if !state.member.is_active() {
         // Tasks do not show what users and other tools have done with the containers.
@@ -91,28 +91,28 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
 }
 
 /// `GET /hoist/v1/projects/{name}`.
-pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<ProjectDetail>, ApiError> {
+pub async fn inspect(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Json<ProjectDetail>, ApiError> {
     Ok(Json(state.control()?.project(&name)?))
 }
 
 /// `GET /hoist/v1/tasks/{id}`.
-pub async fn task(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<Task>, ApiError> {
+pub async fn task(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<Task>, ApiError> {
     Ok(Json(state.control()?.task(&id)?))
 }
 
 /// `GET /hoist/v1/tasks/{id}/explain`: explains why a task runs where it does, or why it waits.
-pub async fn explain(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<TaskExplanation>, ApiError> {
+pub async fn explain(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<TaskExplanation>, ApiError> {
     Ok(Json(state.control()?.explain(&id)?))
 }
 
 /// `GET /hoist/v1/events`: every change of every task.
-pub async fn events(With(state): With<ApiState>) -> Result<Response, ApiError> {
+pub async fn events(State(state): State<ApiState>) -> Result<Response, ApiError> {
     Ok(lines(&state, state.control()?.events()))
 }
 
 /// `POST /hoist/v1/projects/{name}/plan`.
 pub async fn plan(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     headers: HeaderMap,
     NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
@@ -123,7 +123,7 @@ pub async fn plan(
 
 /// `POST /hoist/v1/projects/{name}/up`.
 pub async fn up(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     headers: HeaderMap,
@@ -155,7 +155,7 @@ fn progress(
 }
 
 /// `POST /hoist/v1/projects/{name}/publish-ports`: opens the ports that an `up` has withheld.
-pub async fn publish_ports(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Response, ApiError> {
+pub async fn publish_ports(State(state): State<ApiState>, Path(name): Path<String>) -> Result<Response, ApiError> {
     Ok(lines(&state, state.control()?.publish_ports(&name)))
 }
 
@@ -213,7 +213,7 @@ fn follow_removal(
 
 /// `POST /hoist/v1/projects/{name}/create`: like `up`, but starts nothing.
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     headers: HeaderMap,
     NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
@@ -225,7 +225,7 @@ pub async fn create(
 
 /// `GET /hoist/v1/projects/{name}/revisions`.
 pub async fn revisions(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<RevisionSummary>>, ApiError> {
     Ok(Json(state.control()?.revisions(&name)?))
@@ -233,7 +233,7 @@ pub async fn revisions(
 
 /// `GET /hoist/v1/projects/{name}/rollback-plan`. This is not an option of `rollback`, which an older leader would ignore.
 pub async fn rollback_plan(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     query: QueryParams,
 ) -> Result<Json<RollbackPlan>, ApiError> {
@@ -242,7 +242,7 @@ pub async fn rollback_plan(
 
 /// `POST /hoist/v1/projects/{name}/rollback`.
 pub async fn rollback(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<RollbackOptions>,
 ) -> Result<Response, ApiError> {
@@ -252,7 +252,7 @@ pub async fn rollback(
 /// `POST /hoist/v1/files`: returns which of these images with files of projects this node lacks. The others are kept for
 /// longer.
 pub async fn missing_files(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     JsonBody(names): JsonBody<Vec<String>>,
 ) -> Json<Vec<String>> {
@@ -270,7 +270,7 @@ pub async fn missing_files(
 
 /// `POST /hoist/v1/projects/{name}/down`.
 pub async fn down(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     OptionalBody(options): OptionalBody<DownOptions>,
@@ -284,7 +284,7 @@ pub async fn down(
 
 /// `POST /hoist/v1/projects/{name}/stop`.
 pub async fn stop(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     OptionalBody(options): OptionalBody<StopOptions>,
@@ -294,7 +294,7 @@ pub async fn stop(
 
 /// `POST /hoist/v1/projects/{name}/start`.
 pub async fn start(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     OptionalBody(options): OptionalBody<StartOptions>,
@@ -305,7 +305,7 @@ pub async fn start(
 
 /// `POST /hoist/v1/projects/{name}/scale`.
 pub async fn scale(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     JsonBody(options): JsonBody<ScaleOptions>,
 ) -> Result<Response, ApiError> {
@@ -314,7 +314,7 @@ pub async fn scale(
 
 /// `POST /hoist/v1/projects/{name}/rm`.
 pub async fn rm(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     OptionalBody(options): OptionalBody<RmOptions>,

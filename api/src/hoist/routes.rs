@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use axum::{
     Json,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     http::StatusCode,
     response::{IntoResponse, Response},
 };
@@ -25,7 +25,7 @@ use crate::{
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /hoist/v1/routes`; with `wait`, once the proxies have had a moment to catch up.
-pub async fn list(With(state): With<ApiState>, params: QueryParams, request: Request) -> Result<Response, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams, request: Request) -> Result<Response, ApiError> {
     let control = state.control()?;
     let waits = params.text("wait").is_some();
 
@@ -63,13 +63,13 @@ async fn routes_of_leader(state: &ApiState, leader: &NodeId, waits: bool) -> Opt
 }
 
 /// `GET /hoist/v1/routes/maintenance`: the hosts in maintenance, including those that no route names.
-pub async fn maintenance(With(state): With<ApiState>) -> Result<Json<BTreeSet<String>>, ApiError> {
+pub async fn maintenance(State(state): State<ApiState>) -> Result<Json<BTreeSet<String>>, ApiError> {
     Ok(Json(state.control()?.hosts_in_maintenance()))
 }
 
 /// `PUT /hoist/v1/routes/maintenance/{host}`: returns the nodes that have not confirmed it.
 pub async fn begin_maintenance(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(host): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.begin_maintenance(&host).await?))
@@ -77,14 +77,14 @@ pub async fn begin_maintenance(
 
 /// `DELETE /hoist/v1/routes/maintenance/{host}`: returns the nodes that have not confirmed it.
 pub async fn end_maintenance(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(host): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.end_maintenance(&host).await?))
 }
 
 /// `GET /hoist/v1/routes/acme`: the settings, without the key of the external account.
-pub async fn acme(With(state): With<ApiState>) -> Result<Json<Option<AcmeSettings>>, ApiError> {
+pub async fn acme(State(state): State<ApiState>) -> Result<Json<Option<AcmeSettings>>, ApiError> {
     let mut settings = state.control()?.store().view(|tables| tables.automation()?.acme.clone());
     settings.iter_mut().flat_map(|settings| &mut settings.external_account).for_each(|account| account.key.0.clear());
     Ok(Json(settings))
@@ -92,7 +92,7 @@ pub async fn acme(With(state): With<ApiState>) -> Result<Json<Option<AcmeSetting
 
 /// `PUT /hoist/v1/routes/acme`
 pub async fn set_acme(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(settings): JsonBody<AcmeSettings>,
 ) -> Result<StatusCode, ApiError> {
     state.control()?.set_acme(Some(settings)).await?;
@@ -100,12 +100,12 @@ pub async fn set_acme(
 }
 
 /// `DELETE /hoist/v1/routes/acme`
-pub async fn remove_acme(With(state): With<ApiState>) -> Result<StatusCode, ApiError> {
+pub async fn remove_acme(State(state): State<ApiState>) -> Result<StatusCode, ApiError> {
     state.control()?.set_acme(None).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `GET /hoist/v1/routes/authority`: the certificate of the local authority, in PEM.
-pub async fn authority(With(state): With<ApiState>) -> Result<Json<String>, ApiError> {
+pub async fn authority(State(state): State<ApiState>) -> Result<Json<String>, ApiError> {
     Ok(Json(hoist_link::site::public_part(&state.control()?.local_authority().await?.0).to_owned()))
 }

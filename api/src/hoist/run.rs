@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     response::Response,
 };
 use hoist_engine::{
@@ -47,7 +47,7 @@ struct RunOperation {
 }
 
 pub async fn run(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     request: Request,
 ) -> Result<Response, ApiError> {
@@ -191,8 +191,9 @@ impl RunOperation {
             }
         };
         let unmetered = InputMeter::default();
-        let carried =
-            session.relay(attached, exit, std::future::pending(), &unmetered, |order| obey(engine, id, order)).await;
+        let carried = session
+            .relay(attached, exit, std::future::pending(), &unmetered, |order| apply_session_command(engine, id, order))
+            .await;
         carried.map(ended).inspect_err(|ClientDisconnected| engine.detached(id))
     }
 
@@ -216,7 +217,7 @@ fn ended(result: hoist_engine::Result<WaitResult>) -> ProcessSessionEvent {
     }
 }
 
-async fn obey(engine: &Engine, id: &str, order: ProcessSessionCommand) {
+async fn apply_session_command(engine: &Engine, id: &str, order: ProcessSessionCommand) {
     let done = match &order {
         ProcessSessionCommand::Resize(rows, columns) => {
             engine.resize(id, TerminalSize { rows: *rows, columns: *columns }).await

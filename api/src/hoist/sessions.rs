@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, StatusCode},
 };
 use hoist_proto::spec::{JobRequest, Session, SessionChange, SessionHostKey};
@@ -15,7 +15,7 @@ use crate::{
 
 /// `GET /hoist/v1/sessions`; with `all=true` also those of other users.
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
 ) -> Result<Json<Vec<Session>>, ApiError> {
@@ -24,7 +24,7 @@ pub async fn list(
 
 /// `POST /hoist/v1/sessions`.
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     headers: HeaderMap,
     NullPreservingBody(mut request): NullPreservingBody<JobRequest>,
@@ -40,7 +40,7 @@ pub async fn create(
 
 /// `GET /hoist/v1/sessions/{name}`.
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Session>, ApiError> {
@@ -49,7 +49,7 @@ pub async fn inspect(
 
 /// `POST /hoist/v1/sessions/{name}/start`.
 pub async fn start(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Session>, ApiError> {
@@ -58,7 +58,7 @@ pub async fn start(
 
 /// `POST /hoist/v1/sessions/{name}/stop`.
 pub async fn stop(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Session>, ApiError> {
@@ -67,7 +67,7 @@ pub async fn stop(
 
 /// `POST /hoist/v1/sessions/{name}/update`.
 pub async fn update(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
     NullPreservingBody(change): NullPreservingBody<SessionChange>,
@@ -77,7 +77,7 @@ pub async fn update(
 
 /// `POST /hoist/v1/sessions/{name}/host-key`.
 pub async fn host_key(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<SessionHostKey>, ApiError> {
@@ -87,7 +87,7 @@ pub async fn host_key(
 
 /// `DELETE /hoist/v1/sessions/{name}`.
 pub async fn remove(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {

@@ -1,6 +1,6 @@
 //! Saves and restores the cluster's whole state.
 
-use axum::{Json, body::Bytes, extract::State as With, http::HeaderMap};
+use axum::{Json, body::Bytes, extract::State, http::HeaderMap};
 use hoist_cluster::SnapshotRestoreOptions;
 use hoist_link::UnlockKey;
 
@@ -20,14 +20,14 @@ fn key(headers: &HeaderMap) -> Result<UnlockKey, ApiError> {
 }
 
 /// `POST /hoist/v1/swarm/snapshot`: returns the state, encrypted with the key in the request.
-pub async fn save(With(state): With<ApiState>, headers: HeaderMap) -> Result<Bytes, ApiError> {
+pub async fn save(State(state): State<ApiState>, headers: HeaderMap) -> Result<Bytes, ApiError> {
     let key = key(&headers)?;
     Ok(manager(&state)?.save(key).await?.into())
 }
 
 /// `POST /hoist/v1/swarm/restore`: restores the state in the body, with this machine as the cluster's only manager.
 pub async fn restore(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
     headers: HeaderMap,
     sealed: Bytes,

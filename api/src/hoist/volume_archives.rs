@@ -4,7 +4,7 @@ use std::{io::BufReader, os::fd::AsFd};
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::header,
     response::IntoResponse,
 };
@@ -24,7 +24,7 @@ use super::{
 use crate::{ApiState, docker::images::reader, error::ApiError};
 
 /// `GET`: a volume that is in use is exported as it was at one moment.
-pub async fn export(With(state): With<ApiState>, Path(name): Path<String>) -> Result<impl IntoResponse, ApiError> {
+pub async fn export(State(state): State<ApiState>, Path(name): Path<String>) -> Result<impl IntoResponse, ApiError> {
     let found = state.engine.volumes().inspect_stored(&name);
     let holder = state.member.control().filter(|_| found.is_err()).and_then(|control| control.node_of_volume(&name));
     if let Some(node) = holder.filter(|node| !is_own(&state, node)) {
@@ -44,7 +44,7 @@ pub async fn export(With(state): With<ApiState>, Path(name): Path<String>) -> Re
 }
 
 /// `PUT`: creates the volume, or fills one that is empty, once the whole archive has been unpacked.
-pub async fn import(With(state): With<ApiState>, Path(name): Path<String>, body: Body) -> Result<(), ApiError> {
+pub async fn import(State(state): State<ApiState>, Path(name): Path<String>, body: Body) -> Result<(), ApiError> {
     let (store, mut stream) = (state.engine.volumes().clone(), SyncIoBridge::new(reader(body)));
     // Refuses a second volume of this name in the cluster.
     let allowed = state.engine.check_new_volume(&name, NewVolume::Filled).await;

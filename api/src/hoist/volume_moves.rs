@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -39,7 +39,7 @@ pub(super) fn with_progress(
 
 /// `POST /hoist/v1/volumes/{name}/move?node=NODE`
 pub async fn start(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<Response, ApiError> {

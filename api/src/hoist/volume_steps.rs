@@ -10,7 +10,7 @@ use std::{
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -85,7 +85,10 @@ pub(super) fn failure(error: impl std::error::Error + 'static) -> ApiError {
 }
 
 /// `POST /hoist/v1/volumes/step`
-pub async fn step(With(state): With<ApiState>, JsonBody(step): JsonBody<VolumeStep>) -> Result<Json<Value>, ApiError> {
+pub async fn step(
+    State(state): State<ApiState>,
+    JsonBody(step): JsonBody<VolumeStep>,
+) -> Result<Json<Value>, ApiError> {
     fn value(result: impl Serialize) -> Json<Value> {
         Json(serde_json::to_value(result).unwrap_or_default())
     }
@@ -202,13 +205,13 @@ async fn receive_pass(state: &ApiState, id: String, name: String, is_first: bool
 }
 
 /// `GET /hoist/v1/volumes/{name}/pass`
-pub async fn send(With(state): With<ApiState>, Path(name): Path<String>, params: QueryParams) -> Body {
+pub async fn send(State(state): State<ApiState>, Path(name): Path<String>, params: QueryParams) -> Body {
     sent_pass(&state, params.text("move").unwrap_or_default().to_owned(), name, params.flag("first"))
 }
 
 /// `PUT /hoist/v1/volumes/{name}/pass`
 pub async fn receive(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     body: Body,
@@ -233,7 +236,7 @@ impl NodeCall for VolumeStep {
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
-        Ok(step(With(state.clone()), JsonBody(self)).await?.0)
+        Ok(step(State(state.clone()), JsonBody(self)).await?.0)
     }
 }
 

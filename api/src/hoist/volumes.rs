@@ -6,7 +6,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use axum::{
     Json,
     body::Body,
-    extract::State as With,
+    extract::State,
     http::header,
     response::{IntoResponse, Response},
 };
@@ -26,7 +26,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `POST /hoist/v1/volumes/measure`: the sizes of directories, and the space for their copies.
 pub async fn measure(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(paths): JsonBody<Vec<String>>,
 ) -> Result<Json<VolumeMeasureResponse>, ApiError> {
     let measured = with_volumes(&state, move |volumes| {
@@ -58,7 +58,7 @@ impl Drop for CancelOnDrop {
 
 /// `POST /hoist/v1/volumes/copy`: copies a directory into a new or empty volume, and streams the progress.
 pub async fn copy(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     JsonBody(body): JsonBody<VolumeCopyRequest>,
 ) -> Result<Response, ApiError> {
     if !body.source.starts_with('/') {

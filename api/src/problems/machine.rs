@@ -1,6 +1,6 @@
 //! What a node knows about itself: its disk, its daemon, its firewall and its containers.
 
-use axum::{Json, extract::State as With};
+use axum::{Json, extract::State};
 use hoist_proto::{
     spec::{DataPath, NodeCondition, Topic},
     unit::format_bytes,
@@ -39,7 +39,7 @@ pub(crate) struct MachineReport {
 }
 
 /// `GET /hoist/v1/node/problems`; with `all`, also its containers and firewall.
-pub(crate) async fn get(With(state): With<ApiState>, params: QueryParams) -> Json<MachineReport> {
+pub(crate) async fn get(State(state): State<ApiState>, params: QueryParams) -> Json<MachineReport> {
     let scope = if params.flag("all") { Scope::All } else { Scope::Notified };
     let paths = state.engine.networks().test_data_paths().await;
     Json(examine(&state, scope, paths).await)

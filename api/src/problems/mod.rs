@@ -16,7 +16,7 @@ mod survey;
 
 use axum::{
     Json,
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::StatusCode,
 };
 use hoist_manager::control::ControlApi;
@@ -56,7 +56,7 @@ pub enum Scope {
 }
 
 /// `GET /hoist/v1/problems`
-pub(crate) async fn get(With(state): With<ApiState>, request: Request) -> Json<ProblemReport> {
+pub(crate) async fn get(State(state): State<ApiState>, request: Request) -> Json<ProblemReport> {
     let reader = if was_forwarded(&request) { Reader::Manager } else { Reader::User };
     Json(report_for(&state, reader).await)
 }

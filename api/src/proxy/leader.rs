@@ -2,7 +2,7 @@
 //! manager.
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::Method,
     middleware::Next,
     response::{IntoResponse, Response},
@@ -15,7 +15,7 @@ use crate::{ApiState, access, error::ApiError, problems::Contact};
 const RAFT_INDEX_HEADER: &str = "hoist-index";
 
 /// Answers reads here once all acknowledged changes have arrived; forwards changes unless this manager is the leader.
-pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next) -> Response {
+pub async fn to_leader(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     if matches!(*request.method(), Method::GET | Method::HEAD) {
         return read(&state, request, next).await;
     }

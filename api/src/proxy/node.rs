@@ -7,7 +7,7 @@ use std::{
 
 use axum::{
     body::{Body, Bytes},
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::header,
     middleware::Next,
     response::{IntoResponse, Response},
@@ -48,7 +48,7 @@ impl RemoteExecs {
 
 /// Passes a request about a container on another node to that node; answers all others here.
 pub async fn to_container(
-    With((state, named)): With<(ApiState, ContainerLocator)>,
+    State((state, named)): State<(ApiState, ContainerLocator)>,
     request: Request,
     next: Next,
 ) -> Response {

@@ -5,7 +5,7 @@
 //! queue, and with which privileges their jobs run.
 
 use axum::{
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::{HeaderValue, StatusCode},
     middleware::Next,
     response::{IntoResponse, Response},
@@ -27,7 +27,7 @@ const JOB_PATHS: [&str; 5] =
     ["/hoist/v1/jobs", "/hoist/v1/queue", "/hoist/v1/usage", "/containers/{id}/kill", SIGNAL_PATH];
 
 /// Rejects what unprivileged users may not do, and lets all other requests continue.
-pub async fn admit(With(state): With<ApiState>, mut request: Request, next: Next) -> Response {
+pub async fn admit(State(state): State<ApiState>, mut request: Request, next: Next) -> Response {
     let peer = ClientIdentity::of_request(request.extensions(), request.headers());
     if !peer.is_unprivileged() {
         return match callers::identify(&state, &peer, &mut request).await {

@@ -3,7 +3,7 @@
 
 use axum::{
     Router,
-    extract::{MatchedPath, Request, State as With},
+    extract::{MatchedPath, Request, State},
     http::StatusCode,
     middleware::{self, Next},
     response::{IntoResponse, Response},
@@ -15,7 +15,7 @@ use super::{ContainerLocator, RouteTarget, forwarding, node::read, was_forwarded
 use crate::{ApiState, error::ApiError, route::ApiRoute, routes};
 
 /// On a worker, forwards requests about jobs to a manager; handles all others here.
-pub async fn to_manager(With(state): With<ApiState>, request: Request, next: Next) -> Response {
+pub async fn to_manager(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     if state.member.control().is_some()
         || !state.member.is_active()
         || was_forwarded(&request)
@@ -46,7 +46,7 @@ pub fn router(api: Router, control: ControlApi) -> Router {
     api.layer(middleware::from_fn_with_state(control, admit))
 }
 
-async fn admit(With(control): With<ControlApi>, mut request: Request, next: Next) -> Response {
+async fn admit(State(control): State<ControlApi>, mut request: Request, next: Next) -> Response {
     let place = route(&request).filter(|route| route.for_workers).map(|route| route.place);
     let may = match place {
         None => false,

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_manager::control::PushedRemoval;
 use hoist_proto::spec::{PushedImage, RegistryPrune};
@@ -10,13 +10,13 @@ use hoist_proto::spec::{PushedImage, RegistryPrune};
 use crate::{ApiState, body::NullPreservingBody, error::ApiError, params::QueryParams};
 
 /// `GET /hoist/v1/registry/images`, with `within`.
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<PushedImage>>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<Vec<PushedImage>>, ApiError> {
     Ok(Json(state.control()?.pushed_images(params.text("within"))))
 }
 
 /// `DELETE /hoist/v1/registry/images/REPOSITORY:TAG`, or `REPOSITORY@DIGEST`; with `force`.
 pub async fn remove(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
 ) -> Result<Json<PushedImage>, ApiError> {
@@ -27,7 +27,7 @@ pub async fn remove(
 
 /// `POST /hoist/v1/registry/prune`
 pub async fn prune(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     NullPreservingBody(options): NullPreservingBody<RegistryPrune>,
 ) -> Result<Json<Vec<PushedImage>>, ApiError> {
     Ok(Json(state.control()?.prune_pushed(options).await?))

@@ -8,7 +8,7 @@ use std::{
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
 };
 use hoist_image::Digest;
 use hoist_proto::spec::{Node, VolumeStepError};
@@ -97,7 +97,7 @@ impl NodeCall for ShelfRequest {
 
 /// `POST /hoist/v1/node/registry`
 pub async fn answer(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     NullPreservingBody(request): NullPreservingBody<ShelfRequest>,
 ) -> Result<Json<ShelfAnswer>, ApiError> {
     Ok(Json(request.answer(&state).await?))
@@ -105,7 +105,7 @@ pub async fn answer(
 
 /// `GET /hoist/v1/node/registry/{digest}`, with `start` and `length`.
 pub async fn send_blob(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(digest): Path<String>,
     params: QueryParams,
 ) -> Result<Body, ApiError> {
@@ -178,7 +178,7 @@ pub(super) async fn put_blob(state: &ApiState, node: &Node, digest: Digest, body
 
 /// `PUT /hoist/v1/node/registry/{digest}`
 pub async fn receive_blob(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(digest): Path<String>,
     body: Body,
 ) -> Result<Json<()>, ApiError> {

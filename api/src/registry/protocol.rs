@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     http::{HeaderMap, Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -43,14 +43,14 @@ pub(super) fn control(state: &ApiState) -> Result<ControlApi, ApiError> {
 }
 
 /// `GET /v2/`
-pub async fn greet(With(state): With<ApiState>) -> Result<Response, RegistryError> {
+pub async fn greet(State(state): State<ApiState>) -> Result<Response, RegistryError> {
     control(&state)?;
     Ok(([("docker-distribution-api-version", "registry/2.0")], Json(json!({}))).into_response())
 }
 
 /// Any request below `/v2/`.
 pub async fn answer(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(path): Path<String>,
     params: QueryParams,
     request: Request,

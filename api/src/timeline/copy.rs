@@ -2,7 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use axum::{Json, extract::State as With, http::StatusCode};
+use axum::{Json, extract::State, http::StatusCode};
 use hoist_journal::{Batch, JournalError};
 use hoist_proto::{protocol::Protocol, spec::Node};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -43,7 +43,7 @@ impl From<JournalError> for ApiError {
 }
 
 /// `GET /hoist/v1/node/timeline`: the records `after` a stamp. With `wait`, it waits for one.
-pub async fn export(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Batch>, ApiError> {
+pub async fn export(State(state): State<ApiState>, params: QueryParams) -> Result<Json<Batch>, ApiError> {
     let after = params.number("after")?;
     let mut membership_changed = pin!(state.member.changed());
     let cluster = state.member.cluster().ok_or_else(|| ApiError::unavailable("this node is not part of a cluster"))?;

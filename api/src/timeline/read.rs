@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::{Json, extract::State as With};
+use axum::{Json, extract::State};
 use futures_util::future::join_all;
 use hoist_journal::{FoldedEntry, Page, Selection};
 use hoist_proto::{
@@ -60,12 +60,12 @@ struct Gap {
 }
 
 /// `GET /hoist/v1/timeline`
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<TimelineResponse>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<TimelineResponse>, ApiError> {
     Ok(Json(query(&state, parse(&state, &params)?).await?))
 }
 
 /// `GET /hoist/v1/audit`: the same entries, one for each request.
-pub async fn audit(With(state): With<ApiState>, params: QueryParams) -> Result<Json<TimelineResponse>, ApiError> {
+pub async fn audit(State(state): State<ApiState>, params: QueryParams) -> Result<Json<TimelineResponse>, ApiError> {
     Ok(Json(query(&state, TimelineQuery { audit: true, unfolded: true, ..parse(&state, &params)? }).await?))
 }
 

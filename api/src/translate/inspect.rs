@@ -163,7 +163,12 @@ pub fn networks(container: &Container, version: ApiVersion) -> BTreeMap<String, 
     let mut map: BTreeMap<String, EndpointSettings> = match alone {
         Some(name) => [(name.to_owned(), EndpointSettings::default())].into(),
         None if container.spec.networks.is_empty() => [("bridge".to_owned(), EndpointSettings::default())].into(),
-        None => container.spec.networks.iter().map(|asked| (asked.network.clone(), wish(asked))).collect(),
+        None => container
+            .spec
+            .networks
+            .iter()
+            .map(|asked| (asked.network.clone(), requested_endpoint_settings(asked)))
+            .collect(),
     };
     for endpoint in &container.endpoints {
         // The request may have named the network by its id.
@@ -181,7 +186,7 @@ pub fn networks(container: &Container, version: ApiVersion) -> BTreeMap<String, 
     map
 }
 
-fn wish(asked: &NetworkAttachment) -> EndpointSettings {
+fn requested_endpoint_settings(asked: &NetworkAttachment) -> EndpointSettings {
     let ipam = EndpointIpamConfig {
         ipv4_address: asked.ipv4.map(|address| address.to_string()).unwrap_or_default(),
         ipv6_address: asked.ipv6.map(|address| address.to_string()).unwrap_or_default(),

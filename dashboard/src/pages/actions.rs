@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::{dto::container::ContainerInspectResponse, error::ApiError};
@@ -31,7 +31,7 @@ const CONTAINER_ACTIONS: [(&str, &str, &str); 7] = [
 ];
 
 pub async fn container(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((id, verb)): Path<(String, String)>,
     Extension(ReturnPath(back)): Extension<ReturnPath>,

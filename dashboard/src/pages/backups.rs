@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::error::ApiError;
@@ -49,7 +49,7 @@ fn job_row(job: BackupJobSummary) -> TableRow {
 }
 
 pub async fn list(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {
@@ -93,7 +93,7 @@ pub async fn list(
 
 /// `POST /backups/{volume}`
 pub async fn run(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(volume): Path<String>,
 ) -> PageResult {
@@ -107,7 +107,7 @@ pub async fn run(
 
 /// `POST /backups/{service}/drill`
 pub async fn drill(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(service): Path<String>,
 ) -> PageResult {
@@ -121,7 +121,7 @@ pub async fn drill(
 
 /// `POST /backups/{job}/cancel`
 pub async fn cancel(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(job): Path<String>,
 ) -> PageResult {

@@ -6,7 +6,7 @@ use askama::Template;
 use axum::{
     Extension,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use futures_util::StreamExt;
@@ -89,7 +89,7 @@ async fn inspect(app: &DashboardApp, session: &BrowserSession, id: &str) -> Resu
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
     wish: PageQuery,
@@ -161,7 +161,7 @@ async fn around(
 
 /// `GET /containers/{id}/log.txt`: the whole log, as far as it is kept.
 pub async fn download(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -179,7 +179,7 @@ pub async fn download(
 }
 
 pub async fn settings(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {

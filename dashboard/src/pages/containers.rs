@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_engine::FinishedJobs;
 
 use crate::{
@@ -53,7 +53,7 @@ fn count_finished_jobs(app: &DashboardApp) -> usize {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {

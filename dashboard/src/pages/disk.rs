@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use axum::{Extension, extract::State as With, http::Method};
+use axum::{Extension, extract::State, http::Method};
 use hoist_toolbox::json;
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ struct DiskPage {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
@@ -93,14 +93,17 @@ pub async fn show(
 }
 
 /// `POST /disk/measure`
-pub async fn measure(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
+pub async fn measure(
+    State(app): State<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+) -> PageResult {
     app.disk.invalidate();
     app.measure_disk(&session.peer);
     redirect_to("/disk")
 }
 
 /// `POST /disk/clean`: removes unused images and the build cache, which can be pulled or built again.
-pub async fn clean(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
+pub async fn clean(State(app): State<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
     let words = OperationLabels {
         doing: "Removing unused images and the build cache".into(),
         done: "Removed unused images and the build cache".into(),

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::dto::system::{EventActor, EventMessage};
 use hoist_api::history::changes_by_users;
 use hoist_proto::clock::Timestamp;
@@ -165,7 +165,7 @@ fn changed(change: Entry) -> EventRow {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_engine::FinishedJobs;
 use hoist_proto::spec::QueueCaller;
 
@@ -22,7 +22,7 @@ const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[column("Kind", ""), column("Name
 const MIN_ID_PREFIX_LENGTH: usize = 4;
 
 pub async fn find(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::dto::device::{DeviceHolderEntry, DeviceListEntry, DeviceListResponse};
 use hoist_api::error::ApiError;
 
@@ -51,7 +51,7 @@ struct GpusPage {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::dto::image::ImageListEntry;
 use hoist_engine::FinishedJobs;
 use hoist_image::{ImageListFilter, Reference};
@@ -82,7 +82,7 @@ fn projects(containers: &[ContainerRow], image: &str) -> String {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
@@ -144,7 +144,7 @@ pub async fn show(
 }
 
 /// `POST /images/check`: checks the registries for newer images.
-pub async fn check(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
+pub async fn check(State(app): State<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
     let words = OperationLabels {
         doing: "Checking for newer images".into(),
         done: "Checked for newer images".into(),

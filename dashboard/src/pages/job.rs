@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_proto::{
     spec::{Job, JobState, QueueCaller},
@@ -79,7 +79,7 @@ fn settings(job: &Job, requests: &str, with_command: bool) -> Vec<(&'static str,
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
     wish: PageQuery,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    extract::State as With,
+    extract::State,
     http::{Method, StatusCode},
 };
 use hoist_api::error::ApiError;
@@ -53,7 +53,7 @@ fn respond(app: &DashboardApp, session: &BrowserSession, form: &PageQuery, probl
     )
 }
 
-pub async fn show(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
+pub async fn show(State(app): State<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
     respond(&app, &session, &PageQuery::default(), "")
 }
 
@@ -92,7 +92,7 @@ fn request(form: &PageQuery) -> Result<JobRequest, ApiError> {
 }
 
 pub async fn submit(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     form: String,
 ) -> PageResult {

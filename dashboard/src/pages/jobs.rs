@@ -8,7 +8,7 @@ use std::{
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::error::ApiError;
@@ -72,7 +72,7 @@ struct JobsPage {
 }
 
 pub async fn list(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
@@ -301,7 +301,7 @@ pub(super) fn array_page(name: &str, jobs: &[Job], now: Timestamp, wish: &PageQu
 
 /// `POST /jobs/{name}/{verb}`
 pub async fn change(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((name, verb)): Path<(String, String)>,
 ) -> PageResult {

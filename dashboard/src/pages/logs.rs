@@ -6,7 +6,7 @@ mod of_projects;
 use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::dto::log::{LogSearchMatch, LogSearchResponse};
 use hoist_engine::FinishedJobs;
 use hoist_proto::{clock::Timestamp, id::ContainerId};
@@ -236,7 +236,7 @@ fn older_link(query: &PageQuery, found: &LogSearchResponse) -> Option<String> {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> Answer {

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::dto::network::Network;
 use hoist_api::dto::volume::VolumeList;
 use hoist_engine::FinishedJobs;
@@ -61,7 +61,7 @@ pub(super) fn page(
 }
 
 pub async fn volumes(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
@@ -117,7 +117,7 @@ pub async fn volumes(
 }
 
 pub async fn networks(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
@@ -167,7 +167,7 @@ fn some(names: &[&str]) -> String {
 }
 
 pub async fn nodes(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::{dto, error::ApiError};
@@ -76,7 +76,7 @@ pub fn labels(session: &BrowserSession, node: &Node) -> String {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
     wish: PageQuery,
@@ -124,7 +124,7 @@ pub async fn show(
 
 /// `POST /nodes/{id}/{availability}`
 pub async fn change(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((id, availability)): Path<(String, String)>,
 ) -> PageResult {

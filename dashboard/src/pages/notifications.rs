@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::UNCONFIRMED_DELIVERY_HEADER;
@@ -24,7 +24,7 @@ const CHANNEL_COLUMNS: &[TableColumn] =
     &[column("State", "short"), column("Channel", ""), column("Host", "wide short"), column("Topics", "wide")];
 
 pub async fn list(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {
@@ -63,7 +63,7 @@ pub async fn list(
 
 /// `POST /notifications/{name}`
 pub async fn test(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
 ) -> PageResult {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::{dto::problem::ProblemReport, problems};
 use hoist_engine::FinishedJobs;
 use hoist_proto::spec::{JobState, NodeState};
@@ -77,7 +77,7 @@ fn headline(report: &ProblemReport) -> String {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use futures_util::StreamExt;
@@ -76,7 +76,7 @@ const REVISION_COLUMNS: &[TableColumn] = &[
 ];
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
     wish: PageQuery,
@@ -143,7 +143,7 @@ pub async fn show(
 
 /// `GET /projects/{name}/changes`: the result of `hoist up --dry-run`.
 pub async fn changes(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -172,7 +172,7 @@ pub async fn changes(
 
 /// `GET /projects/{name}/data`: with the sizes, which take too long for a page that keeps itself up to date.
 pub async fn data(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -190,7 +190,7 @@ pub async fn data(
 
 /// `GET /projects/{name}/history`
 pub async fn history(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -267,7 +267,7 @@ struct ProjectLogPage<'a> {
 
 /// `GET /projects/{name}/logs`
 pub async fn logs(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -278,7 +278,7 @@ pub async fn logs(
 
 /// `POST /projects/{name}/{verb}`: `up`, `down`, `start`, `stop` and `rollback`.
 pub async fn change(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((name, verb)): Path<(String, String)>,
     planned: Option<Extension<Arc<UpRequest>>>,

@@ -10,7 +10,7 @@ use std::{
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{Method, StatusCode},
 };
 use hoist_api::{access::record_refusal, error::ApiError};
@@ -229,7 +229,7 @@ impl EditorPage {
 
 /// `GET /projects/{name}/files`: with `revision`, the files that are stored with it.
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
     query: PageQuery,
@@ -265,7 +265,7 @@ pub async fn show(
 
 /// `POST /projects/{name}/files`
 pub async fn submit(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
     form: String,
@@ -276,14 +276,17 @@ pub async fn submit(
 }
 
 /// `GET /new-project`
-pub async fn show_new(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
+pub async fn show_new(
+    State(app): State<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+) -> PageResult {
     check_role(&session)?;
     EditorPage::open(EditorMode::Create, String::new(), &ProjectSource::empty("new")).await?.respond(&app, &session)
 }
 
 /// `POST /new-project`
 pub async fn create(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     form: String,
 ) -> PageResult {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_proto::spec::ProjectRole;
 
 use crate::{
@@ -37,7 +37,7 @@ fn numbers(states: &BTreeMap<String, u32>) -> String {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {

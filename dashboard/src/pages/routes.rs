@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_proto::spec::RouteSummary;
 
 use super::containers::FilteredListPage;
@@ -24,7 +24,7 @@ const ROUTE_COLUMNS: &[TableColumn] = &[
 ];
 
 pub async fn list(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {

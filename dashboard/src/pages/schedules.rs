@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::error::ApiError;
@@ -37,7 +37,7 @@ const SCHEDULE_COLUMNS: &[TableColumn] = &[
 ];
 
 pub async fn list(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {
@@ -102,7 +102,7 @@ fn row(name: &str, schedule: &RecurringJob, runs: &[&Job]) -> TableRow {
 
 /// `POST /schedules/{name}/{verb}`
 pub async fn change(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((name, verb)): Path<(String, String)>,
 ) -> PageResult {

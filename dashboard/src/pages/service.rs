@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::Method,
 };
 use hoist_api::{client_identity::ClientIdentity, dto, error::ApiError};
@@ -68,7 +68,7 @@ fn page(app: &DashboardApp, session: &BrowserSession, service: &Service, content
 
 /// The tasks, including those that failed earlier.
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
     wish: PageQuery,
@@ -88,7 +88,7 @@ pub async fn show(
 }
 
 pub async fn logs(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -106,7 +106,7 @@ enum ServiceAction {
 
 /// `POST /services/{id}/{verb}`
 pub async fn change(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path((id, verb)): Path<(String, String)>,
     form: String,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_proto::spec::{Task, TaskExplanation};
 
@@ -33,7 +33,7 @@ pub const TASK_COLUMNS: &[TableColumn] = &[
 ];
 
 pub async fn list(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     wish: PageQuery,
 ) -> PageResult {
@@ -85,7 +85,7 @@ struct TaskExplanationPage {
 
 /// `GET /tasks/{id}`: the result of `hoist explain`.
 pub async fn task(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {

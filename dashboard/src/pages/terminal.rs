@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     Extension,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_api::{dto::container::ContainerInspectResponse, error::ApiError};
 use hoist_engine::EventActor;
@@ -35,7 +35,7 @@ struct TerminalPage {
 
 /// `POST /containers/{id}/terminal`
 pub async fn open(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -61,7 +61,7 @@ fn find(app: &DashboardApp, session: &BrowserSession, id: &str) -> Result<Arc<We
 
 /// `GET /terminals/{id}`
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -80,7 +80,7 @@ pub async fn show(
 
 /// `POST /terminals/{id}/type`: a line from a browser without scripts.
 pub async fn type_in(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
     form: String,

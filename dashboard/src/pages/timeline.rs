@@ -6,7 +6,7 @@ mod picture;
 use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
-use axum::{Extension, extract::State as With};
+use axum::{Extension, extract::State};
 use hoist_api::{
     dto::timeline::TimelineRow,
     timeline::{self, TimelineQuery},
@@ -69,7 +69,7 @@ struct Line {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     query: PageQuery,
 ) -> PageResult {

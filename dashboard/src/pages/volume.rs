@@ -11,7 +11,7 @@ use askama::Template;
 use axum::{
     Extension,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_api::error::ApiError;
@@ -60,7 +60,7 @@ enum OpenedVolumePath {
 }
 
 pub async fn show(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
     wish: PageQuery,

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Extension,
     extract::{
-        Path, State as With, WebSocketUpgrade,
+        Path, State, WebSocketUpgrade,
         ws::{Message, WebSocket},
     },
     response::IntoResponse,
@@ -23,7 +23,7 @@ const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 /// `GET /terminals/{id}/socket`
 pub async fn socket(
-    With(app): With<DashboardApp>,
+    State(app): State<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
     wish: PageQuery,

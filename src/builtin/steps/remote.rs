@@ -204,7 +204,7 @@ fn run_task(mut command: Command, terminal: Option<File>, mut stream: TcpStream)
     let asks = thread::spawn({
         let has_ended = has_ended.clone();
         move || {
-            while obey(&mut stream, pid, &input, terminal.as_ref()).is_ok() {}
+            while apply_step_commands(&mut stream, pid, &input, terminal.as_ref()).is_ok() {}
             // `srun` has disconnected, so the step is no longer needed.
             if !has_ended.load(Ordering::Acquire) {
                 sys::send_to_group(pid, SIGKILL);
@@ -227,7 +227,12 @@ fn run_task(mut command: Command, terminal: Option<File>, mut stream: TcpStream)
 }
 
 /// Carries out the next request of `srun`.
-fn obey(stream: &mut TcpStream, pid: i32, input: &mpsc::Sender<Vec<u8>>, terminal: Option<&File>) -> io::Result<()> {
+fn apply_step_commands(
+    stream: &mut TcpStream,
+    pid: i32,
+    input: &mpsc::Sender<Vec<u8>>,
+    terminal: Option<&File>,
+) -> io::Result<()> {
     let mut kind = [0];
     stream.read_exact(&mut kind)?;
     match (kind[0], i32::from(kind[0])) {

@@ -25,7 +25,7 @@ fn a_sif_file_runs_on_another_node_with_its_environment() {
 }
 
 #[test]
-fn an_own_image_replaces_nobody_elses() {
+fn private_image_does_not_replace_other_images() {
     let lab = GpuLab::new("");
     let own_daemon =
         "export XDG_RUNTIME_DIR=$PWD/run; mkdir -p -m 700 run; own() { env -u HOIST_HOST -u DOCKER_HOST hoist \"$@\"; }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::{
     Json,
     body::Body,
-    extract::State as With,
+    extract::State,
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
@@ -35,7 +35,7 @@ use crate::{
 /// # Errors
 /// 400 for unsupported parameters and for an invalid Dockerfile; later errors are reported in the stream.
 pub async fn build(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     headers: HeaderMap,
     query: QueryParams,
     body: Body,
@@ -117,7 +117,7 @@ fn encode(lines: &[Value]) -> Bytes {
 ///
 /// # Errors
 /// 400 for an unknown filter.
-pub async fn prune(With(state): With<ApiState>, query: QueryParams) -> Result<Json<Value>, ApiError> {
+pub async fn prune(State(state): State<ApiState>, query: QueryParams) -> Result<Json<Value>, ApiError> {
     let filters = query.filters()?.only(&["until", "unused-for", "id", "type", "label", "label!"])?;
     // "docker system prune" sends one filter for all kinds of objects, but the build cache has no labels.
     if !filters.get("label").is_empty() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     response::Response,
 };
 use hoist_engine::{AttachOptions, AttachedStreams, Engine, JoinOptions, LogOptions, LogStream, WaitCondition};
@@ -25,7 +25,7 @@ use crate::{
 const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 pub async fn attach(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,

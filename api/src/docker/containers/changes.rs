@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// `GET /containers/{id}/changes`.
-pub async fn changes(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<Value>, ApiError> {
+pub async fn changes(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<Value>, ApiError> {
     let changes: Vec<FilesystemChange> = state
         .engine
         .changes(&id)
@@ -42,7 +42,7 @@ pub async fn changes(With(state): With<ApiState>, Path(id): Path<String>) -> Res
 }
 
 /// `GET /containers/{id}/export`.
-pub async fn export(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Response, ApiError> {
+pub async fn export(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Response, ApiError> {
     let archive = state.engine.export(&id).await?;
     let body = axum::body::Body::from_stream(tokio_util::io::ReaderStream::with_capacity(archive, 64 << 10));
     Ok(([(header::CONTENT_TYPE, "application/x-tar")], body).into_response())
@@ -50,7 +50,7 @@ pub async fn export(With(state): With<ApiState>, Path(id): Path<String>) -> Resu
 
 /// `POST /commit`.
 pub async fn commit(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
     OptionalBody(body): OptionalBody<Config>,
 ) -> Result<(StatusCode, Json<CommitResponse>), ApiError> {

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::StatusCode,
 };
 use hoist_engine::CheckpointOptions;
@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     JsonBody(wanted): JsonBody<CreateCheckpointBody>,
 ) -> Result<StatusCode, ApiError> {
@@ -27,7 +27,7 @@ pub async fn create(
 }
 
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<Json<Vec<CheckpointListEntry>>, ApiError> {
@@ -36,7 +36,7 @@ pub async fn list(
 }
 
 pub async fn remove(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path((id, checkpoint)): Path<(String, String)>,
     params: QueryParams,
 ) -> Result<StatusCode, ApiError> {

@@ -2,7 +2,7 @@
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -22,7 +22,7 @@ fn path(params: &QueryParams) -> Result<&str, ApiError> {
 
 /// `HEAD`: returns information about a file.
 pub async fn stat(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<Response, ApiError> {
@@ -32,7 +32,7 @@ pub async fn stat(
 
 /// `GET`: returns a file or directory as a tar archive.
 pub async fn get(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<Response, ApiError> {
@@ -47,7 +47,7 @@ const MAX_DISCARDED_BODY_BYTES: usize = 256 << 10;
 
 /// `PUT`: unpacks a tar archive into a directory.
 pub async fn put(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
     body: Body,

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::State as With,
+    extract::State,
     http::{HeaderMap, StatusCode},
 };
 
@@ -18,7 +18,7 @@ use crate::{
 };
 
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     headers: HeaderMap,
     params: QueryParams,

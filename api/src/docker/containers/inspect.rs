@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     versioned: IsVersioned,
@@ -45,7 +45,7 @@ pub async fn inspect(
 }
 
 pub async fn top(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<Json<ContainerTopResponse>, ApiError> {

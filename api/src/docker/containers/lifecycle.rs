@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, StatusCode},
 };
 use hoist_engine::{ContainerRemoveOptions, EngineError, PruneOptions, StopOptions, StopTimeout, TerminalSize};
@@ -19,7 +19,7 @@ use crate::{
 type StatusResult = Result<StatusCode, ApiError>;
 
 pub async fn start(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
     params: QueryParams,
@@ -51,7 +51,7 @@ pub async fn start(
 }
 
 pub async fn stop(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     headers: HeaderMap,
@@ -62,7 +62,7 @@ pub async fn stop(
 }
 
 pub async fn restart(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     headers: HeaderMap,
@@ -82,28 +82,28 @@ fn stop_options(version: ApiVersion, headers: &HeaderMap, params: &QueryParams) 
     Ok(StopOptions { signal, timeout, hooks: hook_runner(headers) })
 }
 
-pub async fn kill(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
+pub async fn kill(State(state): State<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     state.engine.kill(&id, params.text("signal")).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn pause(With(state): With<ApiState>, Path(id): Path<String>) -> StatusResult {
+pub async fn pause(State(state): State<ApiState>, Path(id): Path<String>) -> StatusResult {
     state.engine.pause(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn unpause(With(state): With<ApiState>, Path(id): Path<String>) -> StatusResult {
+pub async fn unpause(State(state): State<ApiState>, Path(id): Path<String>) -> StatusResult {
     state.engine.unpause(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn rename(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
+pub async fn rename(State(state): State<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     let name = params.text("name").ok_or_else(|| ApiError::bad_request("missing parameter: name"))?;
     state.engine.rename(&id, name.strip_prefix('/').unwrap_or(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
+pub async fn remove(State(state): State<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     if params.flag("link") {
         state.engine.unlink(&id).await?;
         return Ok(StatusCode::NO_CONTENT);
@@ -128,7 +128,7 @@ async fn note_removed_container(state: &ApiState, claimant: Claim) {
         .await;
 }
 
-pub async fn resize(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
+pub async fn resize(State(state): State<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     state.engine.resize(&id, terminal_size(&params)?).await?;
     Ok(StatusCode::OK)
 }
@@ -146,7 +146,7 @@ pub fn terminal_size(params: &QueryParams) -> Result<TerminalSize, ApiError> {
     Ok(TerminalSize { rows: number("h", "height")?, columns: number("w", "width")? })
 }
 
-pub async fn prune(With(state): With<ApiState>, params: QueryParams) -> Result<Json<ContainersPruned>, ApiError> {
+pub async fn prune(State(state): State<ApiState>, params: QueryParams) -> Result<Json<ContainersPruned>, ApiError> {
     let filters = params.filters()?.only(&["label", "label!", "until"])?;
     let options = PruneOptions {
         until: filters.until(state.now())?,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::{Json, extract::State as With, http::HeaderMap};
+use axum::{Json, extract::State, http::HeaderMap};
 use hoist_engine::{Container, ContainerListOptions, ContainerStatus, FinishedJobs};
 use hoist_proto::{clock::Timestamp, label};
 use regex::Regex;
@@ -40,7 +40,7 @@ const CONTAINER_FILTERS: [&str; 18] = [
 const CONTAINER_STATES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     headers: HeaderMap,
     params: QueryParams,

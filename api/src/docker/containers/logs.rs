@@ -2,7 +2,7 @@
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderValue, header},
     response::{IntoResponse, Response},
 };
@@ -23,7 +23,7 @@ use crate::{
 const LOG_BATCH_BYTES: usize = 32 << 10;
 
 pub async fn logs(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,

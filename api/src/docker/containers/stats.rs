@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::{
     Json,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -26,7 +26,7 @@ async fn measure(state: &ApiState, id: &str) -> Result<Option<ContainerStats>, E
 }
 
 pub async fn stats(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_engine::UpdateOptions;
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub async fn update(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     JsonBody(mut body): JsonBody<HostConfig>,

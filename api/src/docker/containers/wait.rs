@@ -3,7 +3,7 @@
 use axum::{
     Json,
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -19,7 +19,7 @@ use crate::{
 };
 
 pub async fn wait(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,

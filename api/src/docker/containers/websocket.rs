@@ -2,7 +2,7 @@
 
 use axum::{
     extract::{
-        Path, State as With, WebSocketUpgrade,
+        Path, State, WebSocketUpgrade,
         ws::{Message, WebSocket},
     },
     response::Response,
@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub async fn attach(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,

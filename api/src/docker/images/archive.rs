@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     body::Body,
-    extract::State as With,
+    extract::State,
     http::header,
     response::{IntoResponse, Response},
 };
@@ -25,7 +25,7 @@ use crate::{
 const ARCHIVE_BUFFER_BYTES: usize = 256 << 10;
 
 /// `GET /images/get?names=…`.
-pub async fn save_many(With(state): With<ApiState>, params: QueryParams) -> Result<Response, ApiError> {
+pub async fn save_many(State(state): State<ApiState>, params: QueryParams) -> Result<Response, ApiError> {
     let names: Vec<String> = params
         .all("names")
         .flat_map(|names| names.split(','))
@@ -93,7 +93,7 @@ pub fn streaming_body(
 }
 
 /// `POST /images/load`.
-pub async fn load(With(state): With<ApiState>, params: QueryParams, body: Body) -> Result<Response, ApiError> {
+pub async fn load(State(state): State<ApiState>, params: QueryParams, body: Body) -> Result<Response, ApiError> {
     let platforms = platforms(&params, "platform")?;
     let quiet = params.flag("quiet");
     let board = Arc::new(ProgressQueue::default());

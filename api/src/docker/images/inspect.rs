@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, header},
 };
 use hoist_engine::ContainerListOptions;
@@ -107,7 +107,7 @@ pub async fn inspect(
 /// `GET /hoist/v1/containers/{id}/image`: shows the image from which a container was created. It exists on the
 /// container's node.
 pub async fn of_container(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
 ) -> Result<Json<dto::ImageInspectResponse>, ApiError> {
     let image = state.engine.inspect(&id).await?.image_id;

@@ -1,6 +1,6 @@
 //! `GET /images/json`.
 
-use axum::{Json, extract::State as With};
+use axum::{Json, extract::State};
 use hoist_image::{ContainerUse, ImageListFilter, ImageSummary, PlatformVariant};
 use hoist_toolbox::path_match;
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     version: ApiVersion,
     params: QueryParams,
 ) -> Result<Json<Vec<ImageListEntry>>, ApiError> {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, Method},
     response::{IntoResponse, Response},
 };
@@ -27,7 +27,7 @@ use crate::{
 
 /// `/images/{name}` and `/images/{name}/{verb}`.
 pub async fn named(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     Path(path): Path<String>,
     (method, version): (Method, ApiVersion),

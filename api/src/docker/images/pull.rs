@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::{body::Body, extract::State as With, http::HeaderMap, response::Response};
+use axum::{body::Body, extract::State, http::HeaderMap, response::Response};
 use hoist_image::{Image, ImportOptions, Platform, PullOptions, PullPolicy, Reference, RegistryCredentials};
 
 use axum::http::StatusCode;
@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Confined(confinement): Confined,
     headers: HeaderMap,
     params: QueryParams,

@@ -1,6 +1,6 @@
 //! Adds and removes names of images, and prunes them.
 
-use axum::{Json, extract::State as With, http::StatusCode};
+use axum::{Json, extract::State, http::StatusCode};
 use hoist_image::{ContainerUse, ImageRemoveOptions, PruneOptions, RemovedItem};
 
 use super::{inspect::platforms, publish, publish_with, pull::reference};
@@ -55,7 +55,7 @@ fn tell(state: &ApiState, removed: Vec<RemovedItem>) -> Vec<dto::ImageDeleteItem
 
 /// `POST /images/prune`.
 pub async fn prune(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     params: QueryParams,
 ) -> Result<Json<dto::ImagePruneResponse>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "label", "label!", "until"])?;

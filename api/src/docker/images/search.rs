@@ -1,6 +1,6 @@
 //! `GET /images/search`.
 
-use axum::{Json, extract::State as With, http::HeaderMap};
+use axum::{Json, extract::State, http::HeaderMap};
 
 use crate::{ApiState, docker::auth, dto::image::SearchResult, error::ApiError, params::QueryParams};
 
@@ -10,7 +10,7 @@ const DOCKER_HUB_SEARCH_HOST: &str = "index.docker.io";
 const SEARCH_RESULT_LIMITS: (u32, u32) = (25, 100);
 
 pub async fn search(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     headers: HeaderMap,
     params: QueryParams,
 ) -> Result<Json<Vec<SearchResult>>, ApiError> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::{
     Json,
     body::Body,
-    extract::{Request, State as With},
+    extract::{Request, State},
     http::{Method, StatusCode},
     middleware::Next,
     response::{IntoResponse, Response},
@@ -103,7 +103,7 @@ pub(super) fn show(network: &ClusterNetwork) -> dto::Network {
 }
 
 /// Sends the creation and removal of networks that span nodes to the leader; answers all other requests here.
-pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next) -> Response {
+pub async fn to_leader(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     if matches!(*request.method(), Method::GET | Method::HEAD) {
         return leader::read(&state, request, next).await;
     }
@@ -114,7 +114,7 @@ pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next
     if *request.method() == Method::DELETE {
         let name = path.rsplit('/').next().unwrap_or_default();
         return match find(&state, name) {
-            Some(_) => leader::to_leader(With(state), request, next).await,
+            Some(_) => leader::to_leader(State(state), request, next).await,
             None => next.run(request).await,
         };
     }
@@ -128,7 +128,7 @@ pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next
     };
     let spans = json::from_slice::<dto::NetworkCreateRequest>(&bytes).is_ok_and(|body| is_requested(&body));
     let request = Request::from_parts(parts, Body::from(bytes));
-    if spans { leader::to_leader(With(state), request, next).await } else { next.run(request).await }
+    if spans { leader::to_leader(State(state), request, next).await } else { next.run(request).await }
 }
 
 /// Returns whether a request is for a network of the cluster.

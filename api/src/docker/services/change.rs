@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::{HeaderMap, StatusCode},
 };
 use hoist_engine::{EventActor, friendly_name};
@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub async fn create(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     headers: HeaderMap,
     JsonBody(body): JsonBody<dto::ServiceSpec>,
 ) -> Result<(StatusCode, Json<dto::ServiceCreateResponse>), ApiError> {
@@ -62,7 +62,7 @@ async fn warnings(state: &ApiState, id: &ServiceId) -> Result<Option<Vec<String>
 }
 
 pub async fn update(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
     headers: HeaderMap,
@@ -98,7 +98,7 @@ pub async fn update(
     Ok(Json(dto::ServiceUpdateResponse { warnings: warnings(&state, &there.id).await? }))
 }
 
-pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove(State(state): State<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
     swarm::require_manager(&state)?;
     let removed = state.control()?.remove_service(&id).await?;
     publish(&state, "remove", removed.id.as_str(), &removed.spec.name);
@@ -107,7 +107,7 @@ pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Resu
 
 /// `POST /hoist/v1/services/{id}/rebalance`.
 pub async fn rebalance(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
 ) -> Result<Json<RebalanceResponse>, ApiError> {
     swarm::require_manager(&state)?;

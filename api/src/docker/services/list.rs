@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use axum::{
     Json,
-    extract::{Path, State as With},
+    extract::{Path, State},
 };
 use hoist_manager::control::ControlApi;
 use hoist_proto::spec::{Config, Secret, Service, ServiceMode, Task, TaskState, UpdateConfig};
@@ -18,7 +18,7 @@ use crate::{
     translate::{service_back, time},
 };
 
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Service>>, ApiError> {
+pub async fn list(State(state): State<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Service>>, ApiError> {
     let control = swarm::manager(&state)?;
     let filters = params.filters()?.only(&["id", "label", "label!", "mode", "name", "runtime"])?;
     if let Some(bad) = filters.get("mode").iter().find(|mode| !SERVICE_MODES.contains(&mode.as_str())) {
@@ -41,7 +41,7 @@ pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Js
 }
 
 pub async fn inspect(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     params: QueryParams,
 ) -> Result<Json<dto::Service>, ApiError> {

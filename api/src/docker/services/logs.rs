@@ -8,7 +8,7 @@ use std::{
 
 use axum::{
     body::Body,
-    extract::{Path, State as With},
+    extract::{Path, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -48,7 +48,7 @@ enum LogTarget {
 }
 
 pub async fn of_service(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,
@@ -60,7 +60,7 @@ pub async fn of_service(
 }
 
 pub async fn of_task(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     params: QueryParams,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::{
     Json,
     body::Body,
-    extract::{Path, Request, State as With},
+    extract::{Path, Request, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -36,7 +36,7 @@ use crate::{
 
 /// `GET /hoist/v1/projects/{name}/containers`: with `all`, includes those that are not running.
 pub async fn list(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     request: Request,
@@ -174,7 +174,7 @@ fn add_mesh(state: &ApiState, containers: &mut [ContainerListEntry]) {
 /// `GET /hoist/v1/projects/{name}/containers/events`: like `GET /events`, one event per line. Includes nodes that only
 /// later get a task of the project. With `notices`, events of the type `node` say which do not answer.
 pub async fn events(
-    With(state): With<ApiState>,
+    State(state): State<ApiState>,
     Path(name): Path<String>,
     params: QueryParams,
     request: Request,
