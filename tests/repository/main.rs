@@ -7,3 +7,4 @@ mod docs;
 mod fuzz;
 mod generated;
 mod modules;
+mod references;
