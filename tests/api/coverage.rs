@@ -84,15 +84,16 @@ fn message(body: &str) -> String {
 }
 
 fn api_table(host: &TestHost) -> String {
-    let mut out = String::from("| endpoint | here |\n|---|---|\n");
+    let mut out = String::from("| endpoint | support |\n|---|---|\n");
     for (method, path, _) in paths() {
         let query = if path == "/events" { "?until=1" } else { "" };
         let (status, body) = exchange(host, method, &format!("{}{query}", target(path)), b"");
         assert_ne!(status, 0, "{method} {path}: no answer");
         let here = match status {
-            404 if path.starts_with("/plugins/") => "says that there is no such plugin".to_owned(),
-            404 if body.contains("page not found") => "not there".to_owned(),
+            404 if path.starts_with("/plugins/") => "always answers 404, because no plugin can exist".to_owned(),
+            404 if body.contains("page not found") => "not implemented".to_owned(),
             501 => format!("refused: {}", message(&body)),
+            503 if body.contains("only cluster volumes") => "refused: cluster volumes are not supported".to_owned(),
             503 if body.contains("not a swarm manager") => "only on a swarm manager".to_owned(),
             _ => "works".to_owned(),
         };
@@ -121,14 +122,22 @@ fn flags(words: &[&str]) -> Option<BTreeSet<String>> {
 }
 
 fn cli_table() -> String {
-    let mut out = String::from("| command | understood | refused by name | not applicable |\n|---|---|---|---|\n");
+    let mut out = String::from("| command | supported | refused | not applicable |\n|---|---|---|---|\n");
     for line in DOCKER_CLI_FLAGS.lines() {
         let (command, wanted) = line.split_once(':').unwrap();
         let words: Vec<&str> = command.split(' ').collect();
         let Some(known) = flags(&words) else {
-            let _ = writeln!(out, "| `{command}` | not there | | |");
+            let _ = writeln!(out, "| `{command}` | not implemented | | |");
             continue;
         };
+        // These commands are parsed, but have nothing to act on.
+        if let ["plugin", action] = words[..]
+            && !is_refused(&words)
+        {
+            let result = if action == "ls" { "always prints an empty list" } else { "always fails" };
+            let _ = writeln!(out, "| `{command}` | {result}, because no plugin can exist | | |");
+            continue;
+        }
         if is_refused(&words) {
             let _ = writeln!(
                 out,
@@ -153,8 +162,8 @@ fn cli_table() -> String {
 }
 
 /// Lists the responses for values that known flags may refuse.
-fn values_table(host: &TestHost) -> String {
-    let mut out = String::from("| asked for | answer |\n|---|---|\n");
+fn values_table(host: &TestHost, manager: &TestHost) -> String {
+    let mut out = String::from("| flag and value | result |\n|---|---|\n");
     for flag in [
         "--runtime runc",
         "--runtime crun",
@@ -167,10 +176,9 @@ fn values_table(host: &TestHost) -> String {
         "--log-opt compress=true",
         "--log-opt mode=non-blocking",
         "--log-opt tag=x",
-        "--volume-driver other",
+        "--volume-driver other --volume data:/data",
         "--isolation hyperv",
         "--platform linux/s390x",
-        "--security-opt apparmor=x",
         "--cgroupns host",
     ] {
         let words: Vec<&str> = flag.split(' ').collect();
@@ -178,12 +186,20 @@ fn values_table(host: &TestHost) -> String {
         let said = done.stderr.lines().next().unwrap_or_default().trim_start_matches("hoist: ").replace('|', "\\|");
         let _ = writeln!(out, "| `{flag}` | {} |", if done.code == 0 { "works" } else { said.as_str() });
     }
-    // These results depend on the machine; separate tests cover both of them.
+    // These results depend on the machine.
+    out.push_str(
+        "| `--security-opt apparmor=PROFILE` | works where the kernel has AppArmor, fails at the start elsewhere |\n",
+    );
     out.push_str(
         "| `--storage-opt size=10m` | works on ext4 and xfs that are mounted with prjquota, refused elsewhere |\n",
     );
     out.push_str("| `network create -d ipvlan` | works where the kernel has ipvlan, refused elsewhere |\n");
-    for flags in ["-d macvlan", "-d overlay", "--config-only", "--config-from bridge"] {
+
+    host.hoist(&["network", "create", "--config-only", "template"]).ok();
+    // Only a manager can create an overlay network.
+    for (host, flags) in
+        [(host, "-d macvlan"), (manager, "-d overlay"), (host, "--config-only"), (host, "--config-from template")]
+    {
         let words: Vec<&str> = flags.split(' ').collect();
         let done = host.hoist(&[&["network", "create"], &words[..], &["net"]].concat());
         let said = done.stderr.lines().next().unwrap_or_default().trim_start_matches("hoist: ").to_owned();
@@ -205,13 +221,17 @@ fn docker_compatibility_table_is_up_to_date() {
     let (handwritten, _) = page.split_once(DOCKER_HEADING).expect("the page has the heading");
     let table = format!(
         "{handwritten}{DOCKER_HEADING}\n\
-         From here on, this page is written by `tests/api/coverage.rs`, which fails when it is not current.\n\n{}\n## The command line\n\n\
-         A flag that is refused ends the command with code 125 and the flag's name. Of some that are understood, not all \
-         values are: see below.\n\n{}\n\
-         ## Values\n\nSome flags are there and not all of their values; `hoist create` says of them:\n\n{}",
+         `tests/api/coverage.rs` generates the rest of this page, and fails if the page is out of date.\n\
+         The endpoints for services, tasks, nodes, secrets and configs need a manager.\n\n{}\n\
+         ## The command line\n\n\
+         If you pass a refused flag, the command prints the flag's name and exits with code 125. A flag is not applicable \
+         if it has no effect on\nLinux, or is obsolete. Some supported flags accept only certain [values](#values).\n\n{}\n\
+         ## Values\n\n\
+         Some flags do not support all of Docker's values. The table shows the result of `hoist create` or \
+         `hoist network create` for each value.\nOverlay networks need a manager.\n\n{}",
         api_table(&manager),
         cli_table(),
-        values_table(&host)
+        values_table(&host, &manager)
     );
     if std::env::var_os("HOIST_UPDATE").is_some() {
         std::fs::write(DOCKER_PAGE, &table).unwrap();
@@ -268,12 +288,14 @@ fn compose_keys(host: &TestHost) -> String {
         .filter(|key| !refused.iter().any(|(other, _)| other == *key))
         .map(|key| format!("`{key}`"))
         .collect();
-    let mut out = String::from("Supported:\n");
+    let mut out = String::from("Hoist accepts these keys:\n");
     for line in works.chunks(8) {
         let _ = writeln!(out, "{},", line.join(", "));
     }
     out.truncate(out.len() - 2);
-    out.push_str(".\n\nRefused, so that nothing is left out silently:\n\n| key | `hoist up` says |\n|---|---|\n");
+    out.push_str(
+        ".\n\nHoist refuses these keys instead of ignoring them:\n\n| key | error of `hoist up` |\n|---|---|\n",
+    );
     for (key, problem) in refused {
         let _ = writeln!(out, "| `{key}` | {problem} |");
     }
