@@ -35,6 +35,10 @@ pub const TASK_SERVICE: &str = "hoist.service.id";
 pub const PRE_START_OF: &str = "hoist.pre_start.of";
 /// The id of the job that a service, its containers and its networks belong to.
 pub const JOB: &str = "hoist.job.id";
+/// The number of that job, with its index if it is in an array.
+pub const JOB_NUMBER: &str = "hoist.job.number";
+/// The user who owns that job.
+pub const JOB_USER: &str = "hoist.job.user";
 /// The name of the schedule that has created a job.
 pub const CRON: &str = "hoist.cron";
 /// Marks the jobs of `hoist gpu check`, in which Hoist's own program loads a GPU's driver.

@@ -4,7 +4,7 @@
 //! other systems than Linux, where the modules about Linux's kernel are left out.
 //!
 //! - Files: [`text_file`] reads files that users write, [`AtomicWrite`] writes files that must never be incomplete,
-//!   [`DiskReservation`] reserves space for a full disk, [`mount_table`] lists mounts.
+//!   [`DiskReservation`] reserves space for a full disk, [`mount_table`] lists mounts, [`rooted_path`] resolves `..`.
 //! - Texts: [`unit`] parses and formats byte sizes and durations, [`parse_bool`] parses booleans, [`path_match`] matches
 //!   Go's patterns, [`percent_encode`] encodes parts of URLs, [`suggest`] finds similar words, [`chain`] formats an error with
 //!   its causes, [`nesting`] refuses texts that would exhaust a parser.
@@ -12,6 +12,7 @@
 //!   user's daemon, [`batch_job`] finds the process with which a user's job ends.
 //! - [`SYSTEM_DIRS`] are the directories that belong to the system.
 //! - [`blocking`] runs work that blocks. [`tls`] helps clients of TLS servers. [`CleanUp`] logs failed clean-up.
+//! - [`credential_helper`] runs the programs that store passwords.
 //! - [`json`] reads JSON with errors that name the field. [`boxed`](macro@boxed) boxes the future of an async function.
 
 #![forbid(unsafe_code)]
@@ -24,6 +25,7 @@ mod bytes;
 mod causes;
 mod clean_up;
 mod comma_list;
+pub mod credential_helper;
 pub mod damage;
 #[cfg(target_os = "linux")]
 mod disk_reservation;
@@ -39,6 +41,7 @@ pub mod nesting;
 mod path_match;
 mod percent;
 mod replace;
+pub mod rooted_path;
 #[cfg(target_os = "linux")]
 pub mod shared_fs;
 #[cfg(not(target_os = "linux"))]

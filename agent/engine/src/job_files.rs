@@ -10,6 +10,7 @@ use hoist_image::archive::{ArchiveError, ArchiveOptions, archive};
 use hoist_image::tarball::{TarEntry, TarEntryKind, TarWriter};
 use hoist_image::unpack::SafeRoot;
 use hoist_proto::spec::RunAs;
+use hoist_toolbox::rooted_path;
 use hoist_toolbox::{blocking, chain};
 use rustix::fs::OFlags;
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
@@ -34,7 +35,7 @@ impl Engine {
         let handle = self.inner.registry.find(name)?;
         let record = handle.record();
         let absolute = Path::new("/").join(&record.effective.working_dir).join(path);
-        let path = crate::spec::clean(&absolute.to_string_lossy());
+        let path = rooted_path::absolute(&absolute.to_string_lossy());
 
         let root = self.inner.open_files(&handle, name, FileAccess::Read(&path)).await?;
         let source = Arc::new(JobPath { root, path, run_as: record.spec.run_as.clone() });

@@ -2,7 +2,6 @@
 
 mod routes;
 
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::core::NetworkCore;
 use crate::dns::DnsDirectory;
+use crate::echo;
 use crate::error::Error;
 use crate::firewall::firewalld;
 use crate::key::NodeKey;
@@ -24,7 +24,6 @@ use crate::netlink::{NetlinkWatcher, NotificationSockets};
 use crate::options::NetworksConfig;
 use crate::subnet::Subnet;
 use crate::uplink::Uplink;
-use crate::{echo, files};
 
 /// The networks of one daemon. Clones share them.
 ///
@@ -442,11 +441,6 @@ impl Networks {
     pub async fn set_resolver(&self, container: &str, dns: DnsConfig) -> Result<(), Error> {
         let container = container.to_owned();
         self.with(move |core| core.set_resolver(&container, dns)).await
-    }
-
-    /// Returns the name server's address, as seen by a container on any bridge network.
-    pub fn resolver_address(&self) -> IpAddr {
-        files::RESOLVER_ADDRESS
     }
 
     /// Releases everything that belongs to containers not in `live`, and removes leftovers without an owner. Call it

@@ -9,12 +9,10 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 /// The container label that lists the devices for which it was created.
 const DEVICES_LABEL: &str = "hoist.task.devices";
-/// The label of containers that belong to a job.
-const JOB_ID_LABEL: &str = "hoist.job.id";
 
 /// Makes a container request exactly the devices that its task was assigned. Every job also gets the node's fabric.
 pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
-    if spec.labels.contains_key(JOB_ID_LABEL) {
+    if spec.labels.contains_key(hoist_proto::label::JOB) {
         add_fabric(spec, Path::new("/dev/infiniband"));
     }
     if task.devices.is_empty() {
@@ -32,7 +30,7 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
             ..std::mem::take(request)
         };
     }
-    if spec.labels.contains_key(JOB_ID_LABEL) {
+    if spec.labels.contains_key(hoist_proto::label::JOB) {
         for request in &mut requests {
             request.options.entry("share".into()).or_insert_with(|| "exclusive".into());
         }
@@ -129,7 +127,7 @@ mod tests {
         assert_eq!((spec.shm_size, spec.ulimits.len()), (None, 0));
 
         // A job gets exclusive use of its devices, and the other resources that GPU programs need.
-        spec.labels.insert(JOB_ID_LABEL.into(), "1".into());
+        spec.labels.insert(hoist_proto::label::JOB.into(), "1".into());
         bind(&mut spec, &task);
         assert!(spec.resources.device_requests.iter().all(|request| request.options["share"] == "exclusive"));
         assert!(spec.shm_size.unwrap() > 64 << 20);

@@ -422,15 +422,7 @@ pub async fn fetch_small_files(
 
 /// Removes `.` and `..` from a path, which cannot lead above the directory.
 fn normal(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    parts.join("/")
+    hoist_toolbox::rooted_path::relative(path).display().to_string()
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub async fn build(
         let builds = state.builds.clone();
         let work = SessionBuild { state, id: name.clone(), session, tell: Arc::new(move |status| drop(tell.send(status))) };
         let building = async move {
-            let mut build = wish;
+            let mut build = build;
             if uploads {
                 context = Some(builds.solves.wait_for_upload(&name).await);
             }

@@ -89,8 +89,8 @@ async fn show(
         let label = |name: &str| container.as_ref().and_then(|one| one.effective.labels.get(name).cloned());
         holders.push(DeviceHolderEntry {
             name: container.as_ref().map_or_else(|| hold.holder.clone(), |container| container.name.clone()),
-            user: label("hoist.job.user"),
-            job: label("hoist.job.number"),
+            user: label(hoist_proto::label::JOB_USER),
+            job: label(hoist_proto::label::JOB_NUMBER),
             used: devices.usage_of(&hold.holder),
             id: hold.holder,
             // 0 means that the holder shares the device without parts.

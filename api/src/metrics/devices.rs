@@ -120,8 +120,8 @@ async fn holders(page: &mut MetricsWriter, state: &ApiState, inventory: &hoist_d
             let labels = [
                 ("container", container.name.as_str()),
                 ("service", label("com.docker.swarm.service.name")),
-                ("job", label("hoist.job.number")),
-                ("user", label("hoist.job.user")),
+                ("job", label(hoist_proto::label::JOB_NUMBER)),
+                ("user", label(hoist_proto::label::JOB_USER)),
             ];
             page.labelled(name, &labels, value(used));
         }

@@ -87,8 +87,8 @@ pub(crate) fn service_spec(
     }
     let mut labels = job.spec.labels.clone();
     labels.insert(JOB.into(), job.id.to_string());
-    labels.insert("hoist.job.number".into(), job.label());
-    labels.insert("hoist.job.user".into(), job.user.clone());
+    labels.insert(hoist_proto::label::JOB_NUMBER.into(), job.label());
+    labels.insert(hoist_proto::label::JOB_USER.into(), job.user.clone());
     if job.spec.session.is_some() {
         labels.insert(label::SESSION.into(), job.spec.name.clone());
         prepare_session(&mut container, &job.spec.name);

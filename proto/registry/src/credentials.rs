@@ -2,15 +2,14 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::process::Stdio;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hoist_oci::or_default;
 use hoist_proto::spec::RegistryCredentials;
+use hoist_toolbox::credential_helper::{self, StoredLogin};
 use hoist_toolbox::json;
 use serde::Deserialize;
-use tokio::io::AsyncWriteExt as _;
 
 use crate::error::Error;
 
@@ -35,14 +34,6 @@ struct AuthEntry {
     password: String,
     identitytoken: String,
     registrytoken: String,
-}
-
-#[derive(Deserialize)]
-struct CredentialHelperOutput {
-    #[serde(rename = "Username", default)]
-    username: String,
-    #[serde(rename = "Secret", default)]
-    secret: String,
 }
 
 /// Finds the credentials for a registry in a file such as `~/.docker/config.json`, and asks helper programs if the
@@ -108,36 +99,15 @@ fn decode(entry: &AuthEntry, path: &Path, domain: &str) -> Result<Option<Registr
 
 /// Runs `docker-credential-<name> get`.
 async fn ask_helper(name: &str, server: &str) -> Result<Option<RegistryCredentials>, Error> {
-    let failed = |message: String| Error::CredentialHelper { helper: name.to_owned(), message };
-    if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.')) {
-        return Err(failed("invalid helper name".into()));
-    }
-    let mut child = tokio::process::Command::new(format!("docker-credential-{name}"))
-        .arg("get")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|e| failed(format!("cannot run docker-credential-{name}: {e}")))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A helper that exits without reading its input explains why on its output.
-        let _ = stdin.write_all(server.as_bytes()).await;
-    }
-    let output = child.wait_with_output().await.map_err(|e| failed(e.to_string()))?;
-    if !output.status.success() {
-        let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        if text.contains("credentials not found") {
-            return Ok(None);
-        }
-        let text = if text.is_empty() { String::from_utf8_lossy(&output.stderr).trim().to_owned() } else { text };
-        return Err(failed(text.chars().take(300).collect()));
-    }
-    let answer: CredentialHelperOutput =
-        json::from_slice(&output.stdout).map_err(|e| failed(format!("its output is malformed: {e}")))?;
-    Ok(Some(if answer.username == "<token>" {
-        RegistryCredentials { identity_token: Some(answer.secret), ..RegistryCredentials::default() }
-    } else {
-        RegistryCredentials { username: answer.username, password: answer.secret, ..RegistryCredentials::default() }
+    let helper = name.to_owned();
+    let server = server.to_owned();
+    let login = hoist_toolbox::blocking(move || credential_helper::get(&helper, &server))
+        .await
+        .map_err(|error| Error::CredentialHelper { helper: name.to_owned(), message: error.to_string() })?;
+
+    let empty = RegistryCredentials::default();
+    Ok(login.map(|login| match login {
+        StoredLogin::Password { username, password } => RegistryCredentials { username, password, ..empty },
+        StoredLogin::IdentityToken(token) => RegistryCredentials { identity_token: Some(token), ..empty },
     }))
 }

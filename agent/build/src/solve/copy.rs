@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hoist_toolbox::hex;
+use hoist_toolbox::rooted_path;
 use rustix::fs::FileType;
 use sha2::{Digest, Sha256};
 
@@ -16,7 +17,7 @@ use crate::dockerfile::IgnoreFile;
 use crate::graph::{CopyOp, FileOrigin, NodeId, WorkdirOp};
 use crate::tree::{
     ConfinedRoot, CopyDestination, CopyListing, FileSelection, ModeChange, NoDigests, SelectOptions, can_be_patched,
-    cleaned, content_digests, copy, digest, find_owner, make_dirs, select, share, subtree, write_inline,
+    content_digests, copy, digest, find_owner, make_dirs, select, share, subtree, write_inline,
 };
 use crate::{BuildBackend, BuildError, BuildEvent, DraftLayer, GitSource};
 
@@ -159,7 +160,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let root = source.open()?;
-            let path = cleaned(Path::new(&path));
+            let path = rooted_path::relative(&path);
             let missing = |_| BuildError::NotFound(format!("{:?} was not found in the context", path.display()));
             root.stat(&path).map_err(missing)?;
             let items = subtree(&root, &path, source.ignore.as_ref())?;
@@ -276,7 +277,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         let root = ConfinedRoot::new(self.shared.worker.mount(below, None).await?);
         let mut looks = HashMap::new();
         let mut at = PathBuf::new();
-        for part in &cleaned(Path::new(place)) {
+        for part in &rooted_path::relative(place) {
             at.push(part);
             match root.lstat(&at) {
                 Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
@@ -336,7 +337,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         make_dirs(tree, &to.path, to.owner.unwrap_or((0, 0)))?;
         let base = tree.resolve(&to.path).map_err(|error| BuildError::io("open", &to.path, error))?;
         let fd = tree.fd().try_clone_to_owned().map_err(|error| BuildError::io("open", &to.path, error))?;
-        self.shared.worker.unpack(fd, cleaned(&base), file, to.owner.filter(|_| chown)).await
+        self.shared.worker.unpack(fd, rooted_path::relative(&base), file, to.owner.filter(|_| chown)).await
     }
 
     pub(super) async fn workdir(&self, dir: &WorkdirOp, parent: &LayeredTree) -> Result<Option<W::Draft>, BuildError> {

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use hoist_toolbox::hex;
+use hoist_toolbox::rooted_path;
 use sha2::{Digest, Sha256};
 use tokio::sync::{OnceCell, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::{GraphSolver, blocking};
 use crate::dockerfile::CacheSharing;
 use crate::graph::{FileOrigin, MountKind, NodeId, StepNode, StepOp};
-use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, cleaned, copy, subtree};
+use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, copy, subtree};
 use crate::{BuildBackend, BuildError, BuildEvent};
 
 /// The cache mounts of one builder, below `<root>/mounts/<id's digest>/<number>`.
@@ -205,7 +206,7 @@ impl<W: BuildBackend> GraphSolver<W> {
             let (root, ignore, context) = self.open(from).await?;
             let (place, source, cancel) = (new.path().to_owned(), source.to_owned(), self.cancel.clone());
             blocking(move || {
-                let items = subtree(&root, &cleaned(Path::new(&source)), ignore.as_ref())?;
+                let items = subtree(&root, &rooted_path::relative(&source), ignore.as_ref())?;
                 let tree = ConfinedRoot::at(&place).map_err(|error| BuildError::io("open", &place, error))?;
                 let to = CopyDestination {
                     path: PathBuf::from("/"),

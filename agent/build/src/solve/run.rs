@@ -5,11 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hoist_toolbox::rooted_path;
+
 use super::mounts::LockedCacheMount;
 use super::output::OutputLineSplitter;
 use super::{GraphSolver, LayeredTree, blocking};
 use crate::graph::{FileOrigin, MountKind, NodeId, RunOp};
-use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, cleaned, copy, subtree};
+use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, copy, subtree};
 use crate::{BuildBackend, BuildError, DraftLayer, MountSource, RunMount, RunRequest};
 
 /// The mounts of one command, and everything that must exist while it runs.
@@ -103,7 +105,7 @@ impl<W: BuildBackend> GraphSolver<W> {
                         let real = root
                             .resolve(Path::new(&subpath))
                             .map_err(|_| BuildError::NotFound(format!("{source:?} was not found in the context")))?;
-                        (true, MountSource::Path(dir.join(cleaned(&real))))
+                        (true, MountSource::Path(dir.join(rooted_path::relative(&real))))
                     }
                 }
                 MountKind::Cache { read_only, .. } => {
@@ -166,10 +168,10 @@ impl<W: BuildBackend> GraphSolver<W> {
         let (path, source, cancel) = (draft.path(), source.to_owned(), self.cancel.clone());
         blocking(move || {
             let root = context.open()?;
-            let items = subtree(&root, &cleaned(Path::new(&source)), context.ignore.as_ref())?;
+            let items = subtree(&root, &rooted_path::relative(&source), context.ignore.as_ref())?;
             let single_file = items.first().is_some_and(|item| !item.target.as_os_str().is_empty());
             let selection = FileSelection { items, sources: 1, single_file, ..FileSelection::default() };
-            let place = PathBuf::from("/").join(cleaned(Path::new(&source)));
+            let place = PathBuf::from("/").join(rooted_path::relative(&source));
             let to = CopyDestination { path: place, whole: true, ..CopyDestination::default() };
             let tree = ConfinedRoot::at(&path).map_err(|error| BuildError::io("open", &path, error))?;
             copy(&root, &selection, &tree, &to, &|| cancel.is_cancelled()).map(|_| (path.clone(), source.clone()))

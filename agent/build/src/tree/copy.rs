@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::ids::{AvailableIds, RecordedOwner};
+use hoist_toolbox::rooted_path;
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags, mkdirat, openat, statat,
     unlinkat,
@@ -16,7 +17,7 @@ use rustix::io::Errno;
 
 use super::hash::read_link;
 use super::mode::ModeChange;
-use super::root::{ConfinedRoot, cleaned};
+use super::root::ConfinedRoot;
 use super::select::{FileSelection, SelectedFileKind, SelectedItem};
 use super::share::{DeferredFile, MIN_SHARED_FILE_BYTES, copy_file_data};
 use crate::BuildError;
@@ -389,7 +390,7 @@ impl<'a> DestinationWriter<'a> {
             && self.left.iter().all(|left| left.identity != identity);
         let above = self.base.join(target.parent().unwrap_or(Path::new("")));
         let as_it_is = if as_it_is { self.root.resolve(&above).ok() } else { None };
-        let as_it_is = as_it_is.map(|above| cleaned(&above).join(name));
+        let as_it_is = as_it_is.map(|above| rooted_path::relative(&above).join(name));
         if as_it_is.is_none() {
             copy_file_data(&source, &file).map_err(|error| BuildError::io("write", &place, error))?;
         }

@@ -19,7 +19,7 @@ pub(crate) use hash::{FileDigests, NoDigests, content_digests, digest};
 pub(crate) use listing::CopyListing;
 pub(crate) use mode::ModeChange;
 pub(crate) use patch::{CopyPatch, can_be_patched};
-pub(crate) use root::{ConfinedRoot, cleaned, names};
+pub(crate) use root::{ConfinedRoot, names};
 pub(crate) use select::{FileSelection, SelectOptions, select, subtree};
 pub(crate) use share::share;
 pub(crate) use users::find_owner;

@@ -7,6 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
 use hoist_toolbox::ids::{AvailableIds, RecordedOwner};
+use hoist_toolbox::rooted_path;
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, openat, openat2};
 use rustix::io::Errno;
 
@@ -108,9 +109,9 @@ impl ConfinedRoot {
     /// If there are more links than the kernel would follow.
     pub(crate) fn resolve_allowing_missing(&self, path: &Path) -> io::Result<PathBuf> {
         if let Ok(real) = self.resolve(path) {
-            return Ok(cleaned(&real));
+            return Ok(rooted_path::relative(&real));
         }
-        let mut left: Vec<OsString> = cleaned(path).iter().rev().map(OsStr::to_owned).collect();
+        let mut left: Vec<OsString> = rooted_path::relative(path).iter().rev().map(OsStr::to_owned).collect();
         let (mut place, mut links) = (PathBuf::new(), 0);
         while let Some(part) = left.pop() {
             if part == ".." {
@@ -167,19 +168,6 @@ pub(crate) fn names(dir: impl AsFd) -> io::Result<Vec<OsString>> {
 
 /// Returns the path without leading slashes, `.` and `..` (which never leads above the root); `.` if nothing is left.
 pub(crate) fn relative(path: &Path) -> PathBuf {
-    let clean = cleaned(path);
+    let clean = rooted_path::relative(path);
     if clean.as_os_str().is_empty() { PathBuf::from(".") } else { clean }
-}
-
-/// Like [`relative`], but empty for the root.
-pub(crate) fn cleaned(path: &Path) -> PathBuf {
-    let mut parts: Vec<&OsStr> = Vec::new();
-    for part in path.components() {
-        match part {
-            Component::Normal(name) => parts.push(name),
-            Component::ParentDir => drop(parts.pop()),
-            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-        }
-    }
-    parts.iter().collect()
 }

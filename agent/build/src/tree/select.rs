@@ -6,13 +6,14 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::path_match;
+use hoist_toolbox::rooted_path;
 use hoist_toolbox::suggest::edit_distance;
 use rustix::fs::{AtFlags, FileType, OFlags, Stat, statat};
 use rustix::io::Errno;
 
 use super::descent::DirWalker;
 use super::pattern::{has_wildcard, is_pattern};
-use super::root::{ConfinedRoot, as_in_image, cleaned, names};
+use super::root::{ConfinedRoot, as_in_image, names};
 use crate::BuildError;
 use crate::dockerfile::IgnoreFile;
 
@@ -133,7 +134,7 @@ pub(crate) fn select(root: &ConfinedRoot, wish: &SelectOptions<'_>) -> Result<Fi
             let hint = near(root, Path::new(source));
             let hint = hint.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
             let ignored =
-                (wish.ignore.is_some() || wish.exclude.is_some()) && root.lstat(&cleaned(Path::new(source))).is_ok();
+                (wish.ignore.is_some() || wish.exclude.is_some()) && root.lstat(&rooted_path::relative(source)).is_ok();
             return Err(BuildError::NotFound(if ignored {
                 format!("{source:?} is excluded by .dockerignore or --exclude")
             } else {
@@ -147,7 +148,7 @@ pub(crate) fn select(root: &ConfinedRoot, wish: &SelectOptions<'_>) -> Result<Fi
 
 /// Describes the first link in a missing path that leads out of the tree or to a missing file; empty if there is none.
 fn dangling(root: &ConfinedRoot, path: &Path) -> String {
-    let path = cleaned(path);
+    let path = rooted_path::relative(path);
     let mut at = PathBuf::new();
     for part in path.iter() {
         at.push(part);
@@ -174,14 +175,14 @@ pub(crate) fn subtree(
 ) -> Result<Vec<SelectedItem>, BuildError> {
     let wish = SelectOptions { sources: &[], parents: false, ignore, exclude: None };
     let mut found = FileSelection::default();
-    pick(root, &cleaned(path), Path::new(""), &wish, &mut found)?;
+    pick(root, &rooted_path::relative(path), Path::new(""), &wish, &mut found)?;
     Ok(found.items)
 }
 
 /// Splits a source at `/./`: with `--parents`, the part before it is not kept.
 fn split_pivot(source: &str, parents: bool) -> (PathBuf, String) {
     match source.split_once("/./").filter(|_| parents) {
-        Some((before, after)) => (cleaned(Path::new(before)), format!("{before}/{after}")),
+        Some((before, after)) => (rooted_path::relative(before), format!("{before}/{after}")),
         None => (PathBuf::new(), source.to_owned()),
     }
 }
@@ -189,11 +190,11 @@ fn split_pivot(source: &str, parents: bool) -> (PathBuf, String) {
 /// Returns the paths that a source refers to.
 fn expand(root: &ConfinedRoot, source: &str, wish: &SelectOptions<'_>) -> Result<Vec<PathBuf>, BuildError> {
     if !is_pattern(source) {
-        let path = cleaned(Path::new(source));
+        let path = rooted_path::relative(source);
         return Ok(if root.stat(&path).is_ok() { vec![path] } else { Vec::new() });
     }
     let parts: Vec<String> =
-        cleaned(Path::new(source)).iter().map(|part| part.to_string_lossy().into_owned()).collect();
+        rooted_path::relative(source).iter().map(|part| part.to_string_lossy().into_owned()).collect();
     matching(root, &parts, wish).map_err(|error| BuildError::io("look for", source, error))
 }
 
@@ -279,7 +280,7 @@ fn pick(
 ) -> Result<(), BuildError> {
     let fail = |error: io::Error| BuildError::io("read", path, error);
     // A source that is a link stands for its target.
-    let real = root.resolve(path).map(|real| cleaned(&real)).map_err(fail)?;
+    let real = root.resolve(path).map(|real| rooted_path::relative(&real)).map_err(fail)?;
     let stat = root.lstat(&real).map_err(fail)?;
     let Some(kind) = kind(&stat) else { return Ok(()) };
     let below = if kind == SelectedFileKind::Directory {
@@ -302,7 +303,7 @@ fn pick(
             if found.items.iter().any(|item| item.target == target && item.kind == SelectedFileKind::Directory) {
                 continue;
             }
-            let real = root.resolve(&at).map(|real| cleaned(&real)).map_err(fail)?;
+            let real = root.resolve(&at).map(|real| rooted_path::relative(&real)).map_err(fail)?;
             let stat = root.lstat(&real).map_err(fail)?;
             found.items.push(SelectedItem {
                 source: real,
@@ -387,7 +388,7 @@ fn walk(
 
 /// Returns the name in the same directory that is most similar to a missing one.
 pub(crate) fn near(root: &ConfinedRoot, path: &Path) -> Option<String> {
-    let path = cleaned(path);
+    let path = rooted_path::relative(path);
     let (parent, name) = (path.parent()?, path.file_name()?.to_string_lossy().to_lowercase());
     let dir = root.open(parent, OFlags::RDONLY | OFlags::DIRECTORY).ok()?;
     let limit = (name.chars().count() / 3).max(1);

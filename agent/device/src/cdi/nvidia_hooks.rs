@@ -7,8 +7,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
 };
+
+use hoist_toolbox::rooted_path;
 
 use super::{ContainerEdits, DeviceNode, Hook, Mount, cuda_compat::is_preferred};
 use crate::loader_cache::LoaderLibrary;
@@ -170,8 +172,8 @@ fn links(edits: &mut ContainerEdits, mut links: Vec<(String, String)>) {
     loop {
         let before = links.len();
         links.retain(|(target, link)| {
-            let link = clean(Path::new(link));
-            let end = clean(&link.parent().unwrap_or(Path::new("/")).join(target));
+            let link = PathBuf::from(rooted_path::absolute(link));
+            let end = Path::new("/").join(rooted_path::relative(link.parent().unwrap_or(Path::new("/")).join(target)));
             if let Some(mount) = edits.mounts.iter().find(|mount| Path::new(&mount.container_path) == end).cloned() {
                 add(&mut edits.mounts, &link, &mount);
                 return false;
@@ -229,21 +231,6 @@ fn add(mounts: &mut Vec<Mount>, place: &Path, mount: &Mount) {
     if mounts.iter().all(|other| other.container_path != *place) {
         mounts.push(Mount { container_path: place.into_owned(), ..mount.clone() });
     }
-}
-
-/// Removes `.` and `..` from a path; `..` cannot lead above the root.
-fn clean(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::from("/");
-    for part in path.components() {
-        match part {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => {
-                clean.pop();
-            }
-            _ => {}
-        }
-    }
-    clean
 }
 
 /// Completes a container's additional libraries for its loader's cache. If the image's own CUDA libraries are newer than

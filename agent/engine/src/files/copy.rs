@@ -10,13 +10,14 @@ use hoist_image::archive::{ArchiveError, ArchiveOptions, archive};
 use hoist_image::unpack::{UnpackError, UnpackOptions, unpack};
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
+use hoist_toolbox::rooted_path;
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, StatVfsMountFlags, fstat, fstatvfs, openat2, readlinkat, statat,
 };
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::root::{ContainerRoot, clean};
+use super::root::ContainerRoot;
 use crate::model::PathStat;
 use crate::{EngineError, Result};
 
@@ -28,7 +29,8 @@ const ARCHIVE_PIPE_BYTES: usize = 256 << 10;
 /// Returns the status of a path. A symbolic link at its end is not followed, but its target is included. A path written
 /// in directory form must be a directory.
 pub(crate) fn stat_path(place: &ContainerRoot, path: &str) -> Result<PathStat> {
-    let stat = stat_at(&place.root, &clean(path), follows(path)).map_err(|error| missing(place, path, error))?;
+    let stat = stat_at(&place.root, &rooted_path::relative(path), follows(path))
+        .map_err(|error| missing(place, path, error))?;
     if follows(path) && !FileType::from_raw_mode(stat.mode).is_dir() {
         return Err(EngineError::InvalidParameter(format!("{path} of container {}: not a directory", place.name)));
     }
@@ -38,14 +40,14 @@ pub(crate) fn stat_path(place: &ContainerRoot, path: &str) -> Result<PathStat> {
 /// Returns a file or directory as an archive, whose entries begin with the path's last name.
 pub(crate) fn copy_from(place: ContainerRoot, path: &str) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
     let stat = stat_path(&place, path)?;
-    let name = match (path.trim_end_matches('/').ends_with("/."), clean(path).file_name()) {
+    let name = match (path.trim_end_matches('/').ends_with("/."), rooted_path::relative(path).file_name()) {
         (false, Some(name)) => name.as_bytes().to_vec(),
         // Clients rename the root by replacing this slash.
         (false, None) if path.starts_with('/') => b"/".to_vec(),
         _ => b".".to_vec(),
     };
     let options = ArchiveOptions { name, follow: follows(path), ..ArchiveOptions::default() };
-    Ok((stat, stream(place, clean(path), options)))
+    Ok((stat, stream(place, rooted_path::relative(path), options)))
 }
 
 /// Returns the whole tree as an archive.
@@ -56,8 +58,8 @@ pub(crate) fn export(place: ContainerRoot) -> Box<dyn AsyncRead + Send + Unpin> 
 /// Refuses a directory on a read-only mount.
 pub(crate) fn check_writable(place: &ContainerRoot, path: &str) -> Result<()> {
     let (flags, resolve) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS);
-    let mount =
-        openat2(&place.root, Path::new("/").join(clean(path)), flags, Mode::empty(), resolve).and_then(fstatvfs);
+    let mount = openat2(&place.root, Path::new("/").join(rooted_path::relative(path)), flags, Mode::empty(), resolve)
+        .and_then(fstatvfs);
     if mount.map_err(|error| missing(place, path, error))?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Err(EngineError::Conflict(format!("{path} of container {} is mounted read only", place.name)));
     }
@@ -72,14 +74,16 @@ pub(crate) async fn copy_to(
     no_overwrite_dir_non_dir: bool,
     owner: Option<(u32, u32)>,
 ) -> Result<()> {
-    let stat = stat_at(&place.root, &clean(path), true).map_err(|error| missing(&place, path, error))?;
+    let stat =
+        stat_at(&place.root, &rooted_path::relative(path), true).map_err(|error| missing(&place, path, error))?;
     if !FileType::from_raw_mode(stat.mode).is_dir() {
         return Err(EngineError::InvalidParameter(format!(
             "extraction point is not a directory: {path} of container {}",
             place.name
         )));
     }
-    let unpacking = UnpackOptions { whiteouts: false, base: clean(path), no_overwrite_dir_non_dir, owner };
+    let unpacking =
+        UnpackOptions { whiteouts: false, base: rooted_path::relative(path), no_overwrite_dir_non_dir, owner };
     let reader = BufReader::with_capacity(ARCHIVE_PIPE_BYTES, SyncIoBridge::new(source));
     let work = move || {
         let reader = BufReader::with_capacity(ARCHIVE_PIPE_BYTES, hoist_image::decompress(reader)?);

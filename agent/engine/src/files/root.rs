@@ -1,7 +1,6 @@
 //! A container's file tree as an open directory.
 
 use std::os::fd::OwnedFd;
-use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 
@@ -26,33 +25,5 @@ impl ContainerRoot {
 
     pub(super) fn no_such_path(&self, path: &str) -> EngineError {
         EngineError::NoSuchPath { container: self.name.clone(), path: path.to_owned() }
-    }
-}
-
-/// Returns the path relative to the root, without `.` and without any `..` that leads above it.
-pub(super) fn clean(path: &str) -> PathBuf {
-    let mut out = PathBuf::new();
-    for part in Path::new(path).components() {
-        match part {
-            Component::Normal(name) => out.push(name),
-            // `..` is resolved lexically, as in Docker: the component before it need not exist.
-            Component::ParentDir => {
-                out.pop();
-            }
-            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
-        }
-    }
-    out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn paths_stay_below_the_root() {
-        for (path, want) in [("/", ""), ("/a/./b/", "a/b"), ("a/../../b", "b"), ("/../../etc", "etc"), ("", "")] {
-            assert_eq!(clean(path), Path::new(want), "{path}");
-        }
     }
 }

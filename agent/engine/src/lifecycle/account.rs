@@ -12,8 +12,6 @@ use crate::Result;
 use crate::record::ContainerRecord;
 use crate::rootfs::{LayerUnion, PASSWD_FILE, resolve_run_as};
 
-/// The label with the name under which the queue knows a job's owner.
-const JOB_USER_LABEL: &str = "hoist.job.user";
 const GROUP_FILE: &str = "group";
 /// The directory for homes if the image's `/home` cannot be used.
 const FALLBACK_HOMES_DIR: &str = "/.hoist";
@@ -44,7 +42,7 @@ pub(super) async fn prepare(
     let person = run_as.clone();
     // The answers may come from a directory service, which can take a while.
     let account = blocking(move || look_up(&person)).await;
-    let names = [account.user.as_ref().map(|user| &user.name), record.spec.labels.get(JOB_USER_LABEL)];
+    let names = [account.user.as_ref().map(|user| &user.name), record.spec.labels.get(hoist_proto::label::JOB_USER)];
     let name = names.into_iter().flatten().find(|name| is_field(name) && !name.contains('/') && !name.starts_with('.'));
     let name = name.cloned().unwrap_or_else(|| run_as.uid.to_string());
     let read = |path| {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::RunAs;
 use hoist_runtime::launch::annotations::UNTRUSTED_WORKING_DIR;
+use hoist_toolbox::rooted_path;
 use hoist_toolbox::{SYSTEM_DIRS, blocking};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use oci_spec::runtime::Spec;
@@ -55,7 +56,7 @@ impl OpenedMountSource {
 
     /// Takes a source that was opened with other checks.
     pub(super) fn of_file(file: OwnedFd, source: &str, target: &str) -> Self {
-        Self { file, source: source.to_owned(), target: crate::spec::clean(target), is_in_scratch: false }
+        Self { file, source: source.to_owned(), target: rooted_path::absolute(target), is_in_scratch: false }
     }
 
     /// Returns a path that leads to the opened file. It has the pid, because a different process does the mounting.
@@ -145,7 +146,7 @@ pub(super) async fn open_node_files(
     let names = fs_err::read_dir("/")?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let dirs: Vec<String> =
         names.map(|name| format!("/{name}")).filter(|dir| !OWN_DIRS.contains(&dir.as_str())).collect();
-    let taken: Vec<String> = record.mounts.iter().map(|planned| crate::spec::clean(&planned.mount.target)).collect();
+    let taken: Vec<String> = record.mounts.iter().map(|planned| rooted_path::absolute(&planned.mount.target)).collect();
 
     let person = run_as.clone();
     let open_all = move || {
@@ -173,14 +174,14 @@ pub(super) async fn open_home(
     root: &LayerUnion,
     opened: &mut Vec<OpenedMountSource>,
 ) -> Option<ReadyMount> {
-    let home = crate::spec::clean(run_as.home.as_ref()?);
+    let home = rooted_path::absolute(run_as.home.as_ref()?);
     if is_systems(Path::new(&home)) || opened.iter().any(|mount| mount.covers(&home)) {
         return None;
     }
     let source = OpenedMountSource::new(run_as, &home, &home, false).await.ok()?;
     let ready = source.mount(BindOptions { recursive: true, ..BindOptions::default() }).ok()?;
     opened.push(source);
-    let is_taken = record.mounts.iter().any(|planned| crate::spec::clean(&planned.mount.target) == home);
+    let is_taken = record.mounts.iter().any(|planned| rooted_path::absolute(&planned.mount.target) == home);
     if is_taken || check(record, root, opened).is_err() {
         opened.pop();
         return None;
@@ -222,8 +223,8 @@ pub(super) fn check(record: &ContainerRecord, root: &LayerUnion, opened: &[Opene
         }
     }
     // These are mounted first, and the user's mounts would hide them.
-    let others = record.mounts.iter().map(|planned| crate::spec::clean(&planned.mount.target));
-    let files = record.spec.files.iter().map(|file| crate::spec::clean(&file.target));
+    let others = record.mounts.iter().map(|planned| rooted_path::absolute(&planned.mount.target));
+    let files = record.spec.files.iter().map(|file| rooted_path::absolute(&file.target));
     for other in others.chain(files).filter(|other| opened.iter().all(|mount| mount.target != *other)) {
         if let Some((around, _)) = below(&other) {
             return refuse(format!("cannot mount {} on {}: it would hide {other}", around.source, around.target));
@@ -242,7 +243,7 @@ pub(super) fn check(record: &ContainerRecord, root: &LayerUnion, opened: &[Opene
 
 /// Returns the working directory without the image's symbolic links; `None` if one of them leads nowhere.
 fn working_dir(record: &ContainerRecord, root: &LayerUnion) -> Option<String> {
-    let dir = crate::spec::clean(&record.effective.working_dir);
+    let dir = rooted_path::absolute(&record.effective.working_dir);
     if root.has_link(&dir) { root.canonicalize(&dir) } else { Some(dir) }
 }
 

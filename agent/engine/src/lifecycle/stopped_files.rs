@@ -7,13 +7,14 @@ use hoist_proto::spec::MountKind;
 use hoist_runtime::file_tree::{FileTree, TreeBind, TreeSource};
 use hoist_runtime::launch::Rootfs;
 use hoist_toolbox::blocking;
+use hoist_toolbox::rooted_path;
 
 use super::mounts::{self, SourceContext};
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::record::{ContainerRecord, PlannedMount};
 use crate::rootfs::LayerUnion;
-use crate::spec::{ReadyMount, clean};
+use crate::spec::ReadyMount;
 use crate::{EngineError, Result};
 
 /// Unmounts a container's volumes when dropped, even if the request is abandoned. An open tree has mounts of its own.
@@ -45,7 +46,7 @@ impl FileAccess<'_> {
             // The response to `HEAD` has no room for a message, so the error is left to the copy that follows.
             Self::Stat => false,
             Self::Read(path) | Self::Write(path) => {
-                let (path, target) = (clean(path), clean(target));
+                let (path, target) = (rooted_path::absolute(path), rooted_path::absolute(target));
                 Path::new(&path).starts_with(&target) || Path::new(&target).starts_with(&path)
             }
         }
@@ -93,11 +94,21 @@ impl EngineInner {
                 Ok(Some(ReadyMount::Bind { source, target, options })) => {
                     let (source, recursive, read_only) =
                         (TreeSource::Path(source), options.recursive, options.read_only);
-                    binds.push(TreeBind { source, target: clean(&target).into(), recursive, read_only });
+                    binds.push(TreeBind {
+                        source,
+                        target: rooted_path::absolute(&target).into(),
+                        recursive,
+                        read_only,
+                    });
                 }
                 Ok(Some(ReadyMount::Overlay { lower, target })) => {
                     let source = TreeSource::Overlay(lower);
-                    binds.push(TreeBind { source, target: clean(&target).into(), recursive: false, read_only: true });
+                    binds.push(TreeBind {
+                        source,
+                        target: rooted_path::absolute(&target).into(),
+                        recursive: false,
+                        read_only: true,
+                    });
                 }
                 Ok(Some(ReadyMount::Tmpfs { .. }) | None) => {}
                 Err(error) if access.needs_mount(&mount.target) => return Err(error),

@@ -17,7 +17,7 @@ use oci_spec::runtime::{Capability, Linux, LinuxNamespace, LinuxNamespaceType, L
 
 pub(crate) use devices::{DeviceWithAccess, all_host_devices, find_devices};
 pub(crate) use host::{cgroup_cpus, check_limits, drop_unsupported_hints};
-pub(crate) use mounts::{BindOptions, ReadyMount, check_propagation, clean};
+pub(crate) use mounts::{BindOptions, ReadyMount, check_propagation};
 pub(crate) use process::{ProcessInput, process};
 pub(crate) use resources::{BlockDevices, find_blocks, limits, resources};
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{NamespaceMode, NetworkMode};
 use hoist_toolbox::ids::{AvailableIds, highest_group};
+use hoist_toolbox::rooted_path;
 use oci_spec::runtime::Mount;
 
 use super::{NamespaceChoice, OciSpecInput};
@@ -61,11 +62,11 @@ pub(crate) fn check_propagation(word: &str) -> Result<()> {
 pub(super) fn all(input: &OciSpecInput<'_>) -> Vec<Mount> {
     let mut list = kernel(input);
     // A user's mount at the same place replaces a default one.
-    let targets: Vec<String> = input.mounts.iter().map(|mount| clean(mount.target())).collect();
+    let targets: Vec<String> = input.mounts.iter().map(|mount| rooted_path::absolute(mount.target())).collect();
     let is_free = |place: &Path| !targets.iter().any(|target| Path::new(target) == place);
     list.retain(|mount| is_free(mount.destination()));
     let mut own: Vec<&ReadyMount> = input.mounts.iter().collect();
-    own.sort_by_key(|mount| clean(mount.target()).matches('/').count());
+    own.sort_by_key(|mount| rooted_path::absolute(mount.target()).matches('/').count());
     list.extend(own.into_iter().map(ready));
     let access = if input.record.spec.read_only { "ro" } else { "rw" };
     for (place, source) in input.files.iter().filter(|(place, _)| is_free(Path::new(place))) {
@@ -105,19 +106,6 @@ pub(super) fn put_on_node_files(list: &mut Vec<Mount>, files: &[(&'static str, P
     let is_own = |mount: &Mount| files.iter().any(|(place, _)| mount.destination() == Path::new(place));
     list.retain(|mount| !is_own(mount) || mount.destination().is_file());
     list.sort_by_key(is_own);
-}
-
-/// Removes `.`, `..` and double slashes.
-pub(crate) fn clean(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    format!("/{}", parts.join("/"))
 }
 
 fn ready(one: &ReadyMount) -> Mount {

@@ -1,6 +1,7 @@
 //! `Binds`, `Mounts`, `Tmpfs` and `Volumes`.
 
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind};
+use hoist_toolbox::rooted_path;
 
 use super::create::text;
 use crate::{
@@ -77,7 +78,7 @@ fn bind_text(text: &str) -> Result<Mount, InvalidRequest> {
     let mut mount = Mount { target: absolute(target, text)?, ..Mount::default() };
     if source.starts_with('/') {
         mount.kind = MountKind::Bind;
-        mount.source = Some(clean(source));
+        mount.source = Some(rooted_path::absolute(source));
         mount.create_host_path = true;
     } else if !source.is_empty() {
         mount.source = Some(volume_name(source)?);
@@ -137,7 +138,7 @@ pub fn mount_object(asked: &dto::Mount) -> Result<Mount, InvalidRequest> {
         (MountKind::Bind, Some(source)) if !source.starts_with('/') => {
             return Err(refuse(format!("invalid mount path: '{source}' mount path must be absolute")));
         }
-        (MountKind::Bind, Some(source)) => mount.source = Some(clean(source)),
+        (MountKind::Bind, Some(source)) => mount.source = Some(rooted_path::absolute(source)),
         (MountKind::Volume, Some(source)) => mount.source = Some(volume_name(source)?),
         (MountKind::Tmpfs, Some(_)) => return Err(refuse("field Source must not be specified".to_owned())),
         _ => {}
@@ -229,26 +230,11 @@ fn absolute(path: &str, whole: &str) -> Result<String, InvalidRequest> {
             "invalid volume specification: '{whole}': invalid mount path: '{path}' mount path must be absolute"
         )));
     }
-    let path = clean(path);
+    let path = rooted_path::absolute(path);
     if path == "/" {
         return Err(InvalidRequest::new(format!("invalid volume specification: '{whole}': destination can't be '/'")));
     }
     Ok(path)
-}
-
-/// Removes `.`, `..`, and doubled and trailing slashes from a path, without looking at the file system.
-pub(super) fn clean(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => {
-                parts.pop();
-            }
-            part => parts.push(part),
-        }
-    }
-    format!("/{}", parts.join("/"))
 }
 
 /// Returns whether a path is relative and never leads above the directory in which it starts.

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use hoist_proto::spec::ContainerSpec;
 use hoist_toolbox::json;
+use hoist_toolbox::rooted_path;
 use serde::{Deserialize, Serialize};
 
-use super::mounts::clean;
 use crate::dto::{config::Config, endpoint::PortMap, host_config::HostConfig, mount::Mount};
 
 /// The parts of a create request whose spelling is lost in a spec. None of them can be updated later.
@@ -69,12 +69,12 @@ impl VerbatimSettings {
     pub fn bind_options(&self, target: &str) -> Option<&str> {
         self.binds.iter().flatten().find_map(|bind| {
             let mut parts = bind.split(':').skip(1);
-            (clean(parts.next()?) == target).then(|| parts.next()).flatten()
+            (rooted_path::absolute(parts.next()?) == target).then(|| parts.next()).flatten()
         })
     }
 
     /// Returns whether the mount at this path in the container is an entry of `Tmpfs`.
     pub fn has_tmpfs(&self, target: &str) -> bool {
-        self.tmpfs.keys().any(|path| clean(path) == target)
+        self.tmpfs.keys().any(|path| rooted_path::absolute(path) == target)
     }
 }

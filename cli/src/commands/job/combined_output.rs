@@ -112,7 +112,8 @@ pub async fn follow_all(
 
 /// Returns a task's rank, with the job's number if several jobs are followed.
 pub fn label(task: &Task, all: &[Task]) -> String {
-    let number = |task: &Task| task.spec.container.labels.get("hoist.job.number").cloned().unwrap_or_default();
+    let number =
+        |task: &Task| task.spec.container.labels.get(hoist_proto::label::JOB_NUMBER).cloned().unwrap_or_default();
     let rank = task.slot.saturating_sub(1);
     let own = all.iter().filter(|other| other.service == task.service).count();
     match (own == all.len(), own) {

@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 use hoist_image::Snapshot;
 use hoist_proto::label;
 use hoist_proto::spec::ContainerSpec;
+use hoist_toolbox::rooted_path;
 
 use crate::Result;
 use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::record::ContainerRecord;
-use crate::spec::{BindOptions, ReadyMount, clean};
+use crate::spec::{BindOptions, ReadyMount};
 
 pub(super) const TMP_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
 /// The scratch space of a job whose `/tmp` is shared or kept. Where it exists, the helper binary makes it `TMPDIR`.
@@ -44,12 +45,12 @@ fn has_node_files(spec: &ContainerSpec) -> bool {
 /// mounted, because containers inside the job cannot keep their layers on an overlay.
 pub(in crate::lifecycle) fn prepare(spec: &ContainerSpec, upper: &Path, mounts: &mut Vec<ReadyMount>) -> Result<()> {
     let Some(isolation) = &spec.isolation else { return Ok(()) };
-    let mount_at = |dir: &str| mounts.iter().find(|mount| clean(mount.target()) == dir);
+    let mount_at = |dir: &str| mounts.iter().find(|mount| rooted_path::absolute(mount.target()) == dir);
 
     let mut wanted = Vec::new();
     if has_node_files(spec) {
         // Root must not create a mount point in the node's `/var`, or in a directory that the user has mounted there.
-        let has_own_var = spec.mounts.iter().any(|mount| clean(&mount.target) == "/var");
+        let has_own_var = spec.mounts.iter().any(|mount| rooted_path::absolute(&mount.target) == "/var");
         let has_mount_point = |dir: &str| !dir.starts_with("/var/") || !has_own_var && Path::new(dir).is_dir();
         wanted.extend(TMP_DIRS.into_iter().filter(|dir| mount_at(dir).is_none() && has_mount_point(dir)));
     }
@@ -98,7 +99,7 @@ impl EngineInner {
 
     fn discard_dir(&self, record: &ContainerRecord, snapshot: &Snapshot, dir: &str) -> Result<()> {
         // Copying from a stopped container needs its mount points.
-        let targets = record.mounts.iter().map(|planned| clean(&planned.mount.target));
+        let targets = record.mounts.iter().map(|planned| rooted_path::absolute(&planned.mount.target));
         let inside = targets.filter(|target| Path::new(target).starts_with(dir));
         let paths = inside.map(|target| snapshot.upper.join(target.trim_start_matches('/')));
         let mount_points: Vec<_> = paths.filter_map(|path| Some((path.symlink_metadata().ok()?, path))).collect();

@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 
 use hoist_code::Snapshot;
 use hoist_proto::spec::RunAs;
+use hoist_toolbox::rooted_path;
 use hoist_toolbox::{blocking, chain, ids::AvailableIds};
 
 use super::{SourceContext, image};
 use crate::lifecycle::start::first_user;
 use crate::record::PlannedMount;
 use crate::rootfs::LayerUnion;
-use crate::spec::{BindOptions, ReadyMount, clean};
+use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
 /// The directory of the container's own layer that has the copies.
@@ -24,7 +25,7 @@ const PARENT_DIR: &str = ".hoist";
 /// Returns the mount of the copy, which is created before the first start unless a checkpoint has brought it.
 pub(super) async fn prepare(context: SourceContext<'_>, planned: &PlannedMount) -> Result<ReadyMount> {
     let SourceContext { engine, record, has_run, .. } = context;
-    let target = clean(&planned.mount.target);
+    let target = rooted_path::absolute(&planned.mount.target);
     let position = record.mounts.iter().position(|other| other.mount.target == planned.mount.target).unwrap_or(0);
     let parent = engine.options.images.snapshot(record.id.as_str()).await?.upper.join(PARENT_DIR);
     let copy = parent.join(format!("code-{position}"));
@@ -94,7 +95,8 @@ fn check_links(context: SourceContext<'_>, run_as: &RunAs, copy: &Path, target: 
 
     let mount_points = record.mounts.iter().map(|planned| &planned.mount.target);
     let created = mount_points.chain(record.spec.files.iter().map(|file| &file.target));
-    let mut created = created.chain(&run_as.home).chain([&record.effective.working_dir]).map(|path| clean(path));
+    let mut created =
+        created.chain(&run_as.home).chain([&record.effective.working_dir]).map(|path| rooted_path::absolute(path));
     match created.find(passes_link) {
         Some(path) => Err(EngineError::InvalidParameter(format!(
             "cannot use {path}: it passes a symbolic link among the sent files; list the link in .hoistignore"

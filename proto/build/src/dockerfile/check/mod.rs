@@ -10,31 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Dockerfile, GlobalScope, IgnoreFile, Span, StagePlan};
 
-/// The names of all checks, as used in `# check=skip=…`.
-pub const CHECK_NAMES: [&str; 21] = [
-    "ConsistentInstructionCasing",
-    "CopyIgnoredFile",
-    "DuplicateStageName",
-    "ExposeInvalidFormat",
-    "ExposeProtoCasing",
-    "FromAsCasing",
-    "FromPlatformFlagConstDisallowed",
-    "InvalidDefaultArgInFrom",
-    "InvalidDefinitionDescription",
-    "JSONArgsRecommended",
-    "LegacyKeyValueFormat",
-    "MaintainerDeprecated",
-    "MultipleInstructionsDisallowed",
-    "NoEmptyContinuation",
-    "RedundantTargetPlatform",
-    "ReservedStageName",
-    "SecretsUsedInArgOrEnv",
-    "StageNameCasing",
-    "UndefinedArgInFrom",
-    "UndefinedVar",
-    "WorkdirRelativePath",
-];
-
 /// Checks that run only if `# check=experimental=…` names them.
 const EXPERIMENTAL_CHECKS: [&str; 1] = ["InvalidDefinitionDescription"];
 
