@@ -73,6 +73,7 @@ impl From<EngineError> for ApiError {
             ErrorKind::NotModified => StatusCode::NOT_MODIFIED,
             ErrorKind::Forbidden => StatusCode::FORBIDDEN,
             ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,
+            ErrorKind::NotImplemented => StatusCode::NOT_IMPLEMENTED,
             ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::System => StatusCode::INTERNAL_SERVER_ERROR,
         };

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use hoist_manager::control::{ControlError, SessionStep, StartingSession};
 use hoist_proto::{
     id::{JobId, ServiceId},
-    spec::{Job, JobState, Node, SessionActivity, SessionFiles, SessionQuery, SessionReading},
+    spec::{Job, JobState, Node, SessionActivity, SessionFiles, SessionQuery, SessionReading, WaitCause},
     unit::{format_bytes_binary, format_duration},
 };
 use hoist_store::{Tables, WatchWakeup};
@@ -86,7 +86,7 @@ async fn start(leader: &Leader, id: &JobId, starting: &StartingSession) -> Resul
     if let Some((node, files)) = &starting.source {
         let reason =
             format!("copying its files ({}) from node {}", format_bytes_binary(files.bytes), node.display_name());
-        control.explain_session(id, attempt, &reason).await?;
+        control.explain_session(id, attempt, None, &reason).await?;
         let (from, to) = ((&**node, &*files.container), (&*starting.node, &*starting.container));
         if let Err(error) = hoist_api::copy_session_files(&leader.state, from, to).await {
             let mut reason = format!("cannot copy its files, which stay as they are: {}", error.message);
@@ -178,7 +178,7 @@ impl IdleWatch {
             None => None,
         };
         // A stop always follows a warning.
-        let is_warned = job.status.reason.starts_with("idle");
+        let is_warned = job.status.wait_cause == Some(WaitCause::SessionIdle);
         let end = match &excess {
             Some((why, until)) if *until <= leader.now() => Some(why.clone()),
             _ => (self.idle_for >= limit && is_warned).then(|| format!("idle for {}", format_duration(limit))),
@@ -186,25 +186,32 @@ impl IdleWatch {
         if let Some(reason) = end {
             return leader.control.end_session(&job.id, &self.attempt, JobState::Completed, &reason).await;
         }
+
         let notice = (limit / 4).min(MAX_WARNING_TIME);
         let warning = if self.idle_for >= limit - notice {
-            format!("idle: it stops in {} unless it is used, and keeps its files", format_duration(notice))
+            let text = format!("idle: it stops in {} unless it is used, and keeps its files", format_duration(notice));
+            Some((WaitCause::SessionIdle, text))
         } else if let Some((why, until)) = excess {
-            format!("it stops at {} unless files are deleted: {why}", until.strftime("%H:%M UTC"))
+            let text = format!("it stops at {} unless files are deleted: {why}", until.strftime("%H:%M UTC"));
+            Some((WaitCause::SessionTooLarge, text))
         } else {
-            String::new()
+            None
         };
-        // The queue's own rules give reasons too, which stay.
-        let is_own = is_warned || job.status.reason.starts_with("it stops");
-        if warning == job.status.reason || warning.is_empty() && !is_own {
+
+        let Some((cause, text)) = warning else {
+            // The queue's own rules give reasons too, which stay.
+            if matches!(job.status.wait_cause, Some(WaitCause::SessionIdle | WaitCause::SessionTooLarge)) {
+                leader.control.explain_session(&job.id, &self.attempt, None, "").await?;
+            }
+            return Ok(());
+        };
+        if job.status.wait_cause == Some(cause) && job.status.reason == text {
             return Ok(());
         }
-        leader.control.explain_session(&job.id, &self.attempt, &warning).await?;
-        if !warning.is_empty() {
-            let warning = Some(format!("hoist: session {}: {warning}", job.spec.name));
-            ask(leader, node, SessionQuery { warning, ..query }).await?;
-        }
-        Ok(())
+
+        leader.control.explain_session(&job.id, &self.attempt, Some(cause), &text).await?;
+        let warning = Some(format!("hoist: session {}: {text}", job.spec.name));
+        ask(leader, node, SessionQuery { warning, ..query }).await.map(drop)
     }
 
     fn record(&mut self, now: Instant, activity: Option<SessionActivity>, interval: Duration) {

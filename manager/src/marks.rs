@@ -8,8 +8,6 @@ pub(crate) const MOVED_SPEC_HASH: &str = "moved";
 pub(crate) const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
 /// The message of a node that is down because of `swarm leave`.
 pub(crate) const NODE_LEFT_MESSAGE: &str = "the node has left";
-/// The beginning of the status message of a task for which the queue has no room yet.
-pub(crate) const QUEUED_MESSAGE: &str = "waiting in the queue";
 
 /// The `spec_hash` of a task whose adopted container does not match its service, so that it is replaced.
 pub(crate) const OUTDATED_SPEC_HASH: &str = "outdated";

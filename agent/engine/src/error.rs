@@ -37,6 +37,9 @@ pub enum EngineError {
     /// The request is invalid or not supported.
     #[error("{0}")]
     InvalidParameter(String),
+    /// The container's logging driver cannot be read.
+    #[error("the logging driver of the container keeps no logs")]
+    NoLogs,
     /// The container is already in the requested state.
     #[error("container {0} is already in that state")]
     NotModified(String),
@@ -100,6 +103,8 @@ pub enum ErrorKind {
     Forbidden,
     /// HTTP status 401.
     Unauthorized,
+    /// HTTP status 501.
+    NotImplemented,
     /// HTTP status 503: another server does not respond.
     Unavailable,
     /// HTTP status 500.
@@ -118,6 +123,7 @@ impl EngineError {
             Self::Ambiguous(_) | Self::InvalidParameter(_) => K::InvalidParameter,
             Self::Conflict(_) | Self::Hook(_) => K::Conflict,
             Self::NotModified(_) => K::NotModified,
+            Self::NoLogs => K::NotImplemented,
             // Docker returns 400 if the command cannot be run, and its clients check the text.
             Self::Start { exit_code: 126 | 127, .. } => K::InvalidParameter,
             Self::Image(error) => match error {

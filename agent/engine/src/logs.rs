@@ -60,7 +60,7 @@ impl EngineInner {
             return Err(EngineError::InvalidParameter("you must choose at least one stream".into()));
         }
         if path.as_os_str().is_empty() {
-            return Err(EngineError::InvalidParameter("the logging driver of the container keeps no logs".into()));
+            return Err(EngineError::NoLogs);
         }
         // Starts to watch before the first read, so that no line is missed between the two.
         let watch = match handle.filter(|_| options.follow) {

@@ -106,8 +106,8 @@ pub(super) fn unhealthy(container: &Container) -> String {
     let last = container.state.health.as_ref().and_then(|health| health.log.last());
     let words = last.and_then(|last| last.output.lines().map(str::trim).find(|line| !line.is_empty()));
     match (last, words) {
-        (_, Some(words)) => format!("unhealthy: {words}"),
-        (Some(last), None) => format!("unhealthy: its health check exited ({})", last.exit_code),
+        (_, Some(words)) => format!("{}{words}", TaskStatus::UNHEALTHY_PREFIX),
+        (Some(last), None) => format!("{}its health check exited ({})", TaskStatus::UNHEALTHY_PREFIX, last.exit_code),
         (None, None) => "unhealthy".into(),
     }
 }

@@ -139,7 +139,7 @@ fn replacements(app: &DashboardApp, service: &str) -> Option<String> {
     let first = failed.iter().map(|task| task.status.at).min().filter(|_| failed.len() > 1)?;
     let last = failed.iter().max_by_key(|task| task.status.at)?;
 
-    let check = last.status.error.as_deref().and_then(|error| error.strip_prefix("unhealthy: "));
+    let check = last.status.failed_health_check();
     let cause = check.map(|check| format!("; health check: {}", plain(check))).unwrap_or_default();
     Some(format!("replaced {} in {}{cause}", times(failed.len()), age(first, now)))
 }

@@ -149,8 +149,8 @@ fn follow(
                         }
                     }
                 }
-                // A node that cannot be reached is reported as 400, like a logging driver without logs.
-                Err(error) if matches!(error.status.as_u16(), 400 | 503) && !error.message.contains("keeps no logs") => {}
+                // A node that cannot be reached is reported as 400.
+                Err(error) if matches!(error.status.as_u16(), 400 | 503) => {}
                 Err(_) => break,
             }
 

@@ -143,7 +143,9 @@ pub fn project_of(tables: &Tables, name: &str) -> Option<String> {
 /// Returns an error up to where it quotes a health check, a hook or a log, any of which may contain secrets.
 pub fn without_output(error: &str) -> String {
     let mut text = error.lines().next().unwrap_or_default().to_owned();
-    for (quotation, summary) in [("unhealthy: ", "unhealthy"), (" hook \"", " hook failed")] {
+    for (quotation, summary) in
+        [(hoist_proto::spec::TaskStatus::UNHEALTHY_PREFIX, "unhealthy"), (" hook \"", " hook failed")]
+    {
         if let Some(start) = text.find(quotation) {
             text.replace_range(start.., summary);
         }

@@ -11,7 +11,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         Job, JobSpec, JobState, Node, Queue, QueueCaller, Service, ServiceLifecycle, Session, SessionChange,
-        SessionFiles, SessionSpec, SessionState, Task, TaskImage, TaskState,
+        SessionFiles, SessionSpec, SessionState, Task, TaskImage, TaskState, WaitCause,
     },
 };
 use hoist_store::{Tables, Tx};
@@ -222,9 +222,18 @@ impl ControlApi {
 
     /// Shows a text as the reason of a session that is starting or running.
     #[hoist_toolbox::boxed]
-    pub async fn explain_session(&self, id: &JobId, attempt: &ServiceId, reason: &str) -> Result<(), ControlError> {
-        self.change_attempt(id, attempt, |tx, _| Ok(tx.modify::<Job>(id, |job| job.status.reason = reason.to_owned())?))
-            .await
+    pub async fn explain_session(
+        &self,
+        id: &JobId,
+        attempt: &ServiceId,
+        cause: Option<WaitCause>,
+        reason: &str,
+    ) -> Result<(), ControlError> {
+        let explain = |job: &mut Job| {
+            job.status.wait_cause = cause;
+            job.status.reason = reason.to_owned();
+        };
+        self.change_attempt(id, attempt, |tx, _| Ok(tx.modify::<Job>(id, explain)?)).await
     }
 
     /// Stops an attempt of a session.

@@ -281,8 +281,8 @@ pub(super) fn note_progress(context: &mut ReconcileContext<'_>, service: &Servic
         completed: Some(context.now),
         message: match done {
             UpdateState::RollbackCompleted => match update.message.as_str() {
-                MANUAL_ROLLBACK_MESSAGE => "rollback completed".into(),
-                why => format!("rollback completed: {why}"),
+                MANUAL_ROLLBACK_MESSAGE => UpdateStatus::rollback_message(None),
+                why => UpdateStatus::rollback_message(Some(why)),
             },
             _ => "update completed".into(),
         },

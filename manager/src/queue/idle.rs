@@ -63,6 +63,7 @@ pub(super) fn check_idle_job(
             tx.modify::<Job>(&job.id, |job| {
                 job.status.idle_warned = Some(now);
                 job.status.reason = format!("{rule}{then}");
+                job.status.wait_cause = None;
             })?;
         }
         IdleJobStep::Act => match partition.idle_action {

@@ -18,7 +18,6 @@ use hoist_store::{StoreError, Tables, Tx};
 use crate::{
     device_use::DeviceUsageTracker,
     jobs::{AttemptOutcome, close, close_with_usage, count, owners::StartPermit, replicas, start_pause},
-    marks::QUEUED_MESSAGE,
     tasks::{RestartVerdict, is_lost, verdict},
 };
 
@@ -187,11 +186,17 @@ fn release(tx: &mut Tx<'_>, job: &Arc<Job>, uses: &DeviceUsageTracker) -> Result
 pub(super) fn explain(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let message = |job: &Arc<Job>| {
         let task = replicas::waiting_task(tx, job.spec.replica.as_ref()?)?;
-        let message = format!("{QUEUED_MESSAGE} as job {}: {}", job.number, job.status.reason);
-        (job.status.state == JobState::Pending && *task.status.message != *message).then(|| (task.id.clone(), message))
+        let message = format!("waiting in the queue as job {}: {}", job.number, job.status.reason);
+        let is_shown = task.status.waited_in_queue && *task.status.message == *message;
+        (job.status.state == JobState::Pending && !is_shown).then(|| (task.id.clone(), message))
     };
     let messages: Vec<_> = tx.open_replica_jobs().filter_map(message).collect();
-    messages
-        .into_iter()
-        .try_for_each(|(id, message)| tx.modify::<Task>(&id, |task| task.status.message = message.into()))
+
+    for (id, message) in messages {
+        tx.modify::<Task>(&id, |task| {
+            task.status.waited_in_queue = true;
+            task.status.message = message.into();
+        })?;
+    }
+    Ok(())
 }

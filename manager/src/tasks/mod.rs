@@ -25,7 +25,7 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, Tables};
 
-use crate::marks::{MOVED_SPEC_HASH, QUEUED_MESSAGE};
+use crate::marks::MOVED_SPEC_HASH;
 
 pub(crate) use adopt::{adopt, keep_container, newest_by_slot, skip_restart, vacant_slots};
 pub(crate) use definition::{
@@ -59,7 +59,7 @@ pub(crate) fn awaits_queue(task: &Task) -> bool {
 
 /// Whether the queue has considered the task, and has no room for it yet.
 pub(crate) fn is_queued(task: &Task) -> bool {
-    awaits_queue(task) && task.status.message.starts_with(QUEUED_MESSAGE)
+    awaits_queue(task) && task.status.waited_in_queue
 }
 
 /// Whether a task still holds its addresses: it does until its state is final, no matter who reported that state.

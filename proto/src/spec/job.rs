@@ -268,7 +268,7 @@ pub struct JobStatus {
     pub state: JobState,
     /// Why the job is pending or how it ended, as shown to users.
     pub reason: String,
-    /// The kind of `reason` while the job waits, for code that depends on it.
+    /// The kind of `reason` while the job waits or is warned, for code that depends on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_cause: Option<WaitCause>,
     /// The job does not start until it is released.
@@ -391,6 +391,10 @@ pub enum WaitCause {
     NodeDown,
     /// Its owner cannot be looked up, or may no longer run it.
     Owner,
+    /// The job is a running session, and stops soon unless it is used.
+    SessionIdle,
+    /// The job is a running session, and stops soon unless files are deleted.
+    SessionTooLarge,
     /// A cause that only a later release knows.
     #[serde(other)]
     Unknown,

@@ -479,6 +479,23 @@ pub struct UpdateStatus {
     pub message: String,
 }
 
+impl UpdateStatus {
+    const ROLLBACK_COMPLETED: &str = "rollback completed";
+
+    /// Returns the message of a completed rollback, with the failure that has caused it unless a user asked for it.
+    pub fn rollback_message(failure: Option<&str>) -> String {
+        match failure {
+            Some(failure) => format!("{}: {failure}", Self::ROLLBACK_COMPLETED),
+            None => Self::ROLLBACK_COMPLETED.to_owned(),
+        }
+    }
+
+    /// Returns the failure in a [`Self::rollback_message`]. Docker's API has no other field for it.
+    pub fn failure_in_rollback_message(message: &str) -> Option<&str> {
+        message.strip_prefix(Self::ROLLBACK_COMPLETED)?.strip_prefix(": ")
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdateState {

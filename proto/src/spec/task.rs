@@ -408,6 +408,9 @@ pub struct TaskStatus {
     /// The task was rejected because its node could not fetch its image or its mounted files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_image: bool,
+    /// The queue has considered the task, and had no room for it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub waited_in_queue: bool,
     /// Why a `post_start` hook failed after the container's last start; the container keeps running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hook_error: Option<Box<str>>,
@@ -427,6 +430,15 @@ impl TaskStatus {
     /// Returns whether the task has failed by an exit of its container. One that could not start may have a code too.
     pub fn has_failed_by_exit(&self) -> bool {
         self.exit_code.is_some_and(|code| self.message.as_str() == Self::exit_message(code))
+    }
+
+    /// What precedes the output of a health check in an error.
+    pub const UNHEALTHY_PREFIX: &str = "unhealthy: ";
+
+    /// Returns what the health check has printed, if the task has failed because of it.
+    pub fn failed_health_check(&self) -> Option<&str> {
+        let error = self.error.as_deref().filter(|_| self.health == HealthState::Unhealthy)?;
+        error.strip_prefix(Self::UNHEALTHY_PREFIX)
     }
 
     /// Returns the error that is shown for a task whose node is down.

@@ -31,7 +31,8 @@ pub async fn lines(
     match response.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => return Err(ApiError::not_found(format!("container {container} no longer exists"))),
-        StatusCode::BAD_REQUEST => return Err(keeps_no_logs()),
+        // Nodes before 0.17 respond with 400.
+        StatusCode::NOT_IMPLEMENTED | StatusCode::BAD_REQUEST => return Err(keeps_no_logs()),
         other => return Err(ApiError::unavailable(format!("node {node} responded with status {other}"))),
     }
 

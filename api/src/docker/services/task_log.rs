@@ -124,7 +124,7 @@ impl TaskLog {
             Some(node) => remote_log::lines(&self.state, node, &self.container, &options).await,
             None => match self.state.engine.logs(&self.container, options).await {
                 Ok(entries) => Ok(entries.map(|entry| entry.map_err(io::Error::other)).boxed()),
-                Err(EngineError::InvalidParameter(_)) => Err(remote_log::keeps_no_logs()),
+                Err(EngineError::NoLogs) => Err(remote_log::keeps_no_logs()),
                 Err(error) => Err(error.into()),
             },
         }

@@ -72,7 +72,8 @@ async fn poll(cx: &Context, id: &str, quiet: bool) -> CommandResult {
             "paused" => Some(format!("the update of {name} is paused: {message}")),
             "rollback_paused" => Some(format!("the rollback of {name} is paused: {message}")),
             "rollback_completed" if !asked_back => {
-                let why = message.strip_prefix("rollback completed").unwrap_or_default();
+                let failure = hoist_proto::spec::UpdateStatus::failure_in_rollback_message(&message);
+                let why = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
                 Some(format!("the update of {name} failed and was rolled back{why}"))
             }
             _ if blocked_since.is_some_and(|since| since.elapsed() >= DOWN_NODE_GRACE_PERIOD) => look.blocked.clone(),

@@ -131,5 +131,10 @@ pub async fn last_log_lines(context: &Context, id: &str, count: usize) -> Vec<St
 
 /// Returns whether reading failed because of the container's logging driver, which says nothing about the others.
 pub fn keeps_no_logs(failure: &Failure) -> bool {
-    failure.message.contains("keeps no logs")
+    match failure.status {
+        Some(501) => true,
+        // Daemons before 0.17 have no status for it.
+        Some(400) => failure.message.contains("keeps no logs"),
+        _ => false,
+    }
 }

@@ -71,7 +71,7 @@ impl OwnReleases {
 pub(super) fn rolled_back(tables: &Tables, service: &Service, since: Timestamp) -> Option<String> {
     let update =
         service.update.as_ref().filter(|update| update.started >= since && release::is_rolled_back(service))?;
-    let why = update.message.strip_prefix("rollback completed: ").unwrap_or(&update.message);
+    let why = hoist_proto::spec::UpdateStatus::failure_in_rollback_message(&update.message).unwrap_or(&update.message);
     let command = tasks::revision::log_command(tables, service);
 
     Some(format!(
