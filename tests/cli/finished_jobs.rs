@@ -66,7 +66,11 @@ fn a_finished_job_has_the_same_container_after_a_power_cut() {
         "result\nshared\n"
     );
 
-    assert!(output(&["container", "prune", "-f"]).contains(&id));
+    assert!(!output(&["container", "prune", "-f"]).contains(&id));
+    assert!(!output(&["system", "prune", "-af"]).contains(&id));
+    assert_eq!(output(&["job", "logs", "1"]), "hello\n");
+
+    assert!(output(&["container", "prune", "-f", "--filter", "label=hoist.job.id"]).contains(&id));
     output(&["volume", "rm", "out"]);
 }
 

@@ -453,6 +453,19 @@ pub struct PruneOptions {
     pub without_labels: Vec<String>,
 }
 
+impl PruneOptions {
+    /// Returns whether a stopped container with these labels of its own is open to this prune.
+    ///
+    /// The containers of sessions and jobs hold the files and logs of their users. Only its owner removes a session, and a
+    /// job's container is only pruned by a filter for the label of jobs.
+    pub fn may_remove(&self, labels: &std::collections::BTreeMap<String, String>) -> bool {
+        use hoist_proto::label;
+
+        let selects_jobs = self.labels.iter().any(|filter| filter.split('=').next() == Some(label::JOB));
+        !labels.contains_key(label::SESSION) && (selects_jobs || !labels.contains_key(label::JOB))
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneReport {
     pub removed: Vec<ContainerId>,

@@ -130,7 +130,7 @@ async fn containers_usage(
         sum.total_size += size;
         if container.state.status.is_up() {
             sum.active_count += 1;
-        } else {
+        } else if hoist_engine::PruneOptions::default().may_remove(&container.spec.labels) {
             sum.reclaimable += size;
         }
         lines.push(line);

@@ -37,7 +37,7 @@ pub enum ContainerCommand {
     Pause(ContainerNamesArgs),
     /// List a container's published ports
     Port(PortArgs),
-    /// Remove all stopped containers
+    /// Remove all stopped containers, except those of jobs and sessions
     Prune(PruneArgs),
     /// Rename a container
     Rename(RenameArgs),

@@ -69,6 +69,7 @@ pub struct LoginArgs {
     /// Read the password from standard input
     #[arg(long, conflicts_with = "password")]
     pub password_stdin: bool,
+    /// User name
     #[arg(short, long, value_name = "NAME")]
     pub username: Option<String>,
     /// Registry [default: Docker Hub]

@@ -23,7 +23,7 @@ fn write_built_project(shop: &ShopLab) {
 }
 
 /// Commands, each with another that shows its effect, and a part of that one's output.
-const ACKNOWLEDGED: [[&str; 3]; 15] = [
+const ACKNOWLEDGED: [[&str; 3]; 16] = [
     ["import root.tar imported", "run --rm --pull never imported echo runs", "runs"],
     // The last command commits the journal, and with it the new names of the blobs.
     ["save imported | hoist load; hoist volume create other", "run --rm --pull never imported echo runs", "runs"],
@@ -38,6 +38,7 @@ const ACKNOWLEDGED: [[&str; 3]; 15] = [
     ["stop two", "inspect -f '{{.State.Status}} {{.State.ExitCode}}' two", "exited 143"],
     ["rm two", "ps -aq | wc -l", "0"],
     ["job submit --hold busybox true", "job ls", "held"],
+    ["job run busybox echo result", "job logs 2", "result"],
     ["up -d", "compose exec -T db cat /built /data/seed /run/secrets/word", "built\nseed\nsecret"],
     ["down -v", "volume ls --deleted", "shop_data"],
 ];

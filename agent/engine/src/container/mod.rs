@@ -16,7 +16,7 @@ pub(crate) use dirs::ContainerDirs;
 pub(crate) use execs::{Exec, ExecRegistry};
 pub(crate) use handle::{ContainerCell, ContainerHandle};
 pub(crate) use job_shares::{CpuBinding, JobShare, JobShares, ShareRequest};
-pub(crate) use persist::{make_private, read_json, write_json};
+pub(crate) use persist::{make_private, read_json, sync_log, write_json};
 pub(crate) use registry::ContainerRegistry;
 pub use registry::friendly_name;
 pub(crate) use shelf::{Shelf, UsedImages};

@@ -23,6 +23,25 @@ pub(crate) fn sync_written_file(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |dir| fs_err::File::open(dir)?.sync_all())
 }
 
+/// Syncs a container's log, with the files that were rotated. An empty path stands for no log.
+pub(crate) fn sync_log(log: &Path) -> io::Result<()> {
+    let Some((directory, name)) = log.parent().zip(log.file_name()) else { return Ok(()) };
+
+    for entry in fs_err::read_dir(directory)? {
+        let entry = entry?;
+        if !entry.file_name().as_encoded_bytes().starts_with(name.as_encoded_bytes()) {
+            continue;
+        }
+
+        match fs_err::File::open(entry.path()) {
+            // It has just been replaced by its compressed copy.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            file => file?.sync_all()?,
+        }
+    }
+    fs_err::File::open(directory)?.sync_all()
+}
+
 /// Reads a file; returns `None` if it is missing or incomplete.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     try_read_json(path).ok()

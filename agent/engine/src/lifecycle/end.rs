@@ -8,10 +8,11 @@ use hoist_proto::spec::RestartPolicy;
 use hoist_runtime::supervisor::{ProcessExit, SupervisorReply, read_exit};
 
 use super::durability::LayerDurability;
-use crate::container::{ContainerCell, ContainerHandle};
+use crate::container::{ContainerCell, ContainerHandle, sync_log};
 use crate::inner::{EngineInner, actor};
 use crate::io::SupervisorChannel;
 use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus, HookRunner};
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
 /// The delay before the first restart; it doubles with each further restart.
@@ -85,6 +86,22 @@ impl EngineInner {
         ProcessExit { code: 255, signal: None, oom_killed: false, started_at, finished_at: now }
     }
 
+    /// Writes a job's files and its log to the disk, before anyone hears that it has finished.
+    async fn sync_results(&self, handle: &ContainerHandle, record: &ContainerRecord) {
+        if LayerDurability::of(&record.spec) == LayerDurability::AtExit
+            && let Err(error) = self.options.images.sync_snapshot(handle.id.as_str()).await
+        {
+            tracing::warn!(container = %handle.id, %error, "cannot write the container's files to the disk");
+        }
+
+        let log = handle.paths().log;
+        if record.is_batch_job()
+            && let Err(error) = hoist_toolbox::blocking(move || sync_log(&log)).await
+        {
+            tracing::warn!(container = %handle.id, %error, "cannot write the container's log to the disk");
+        }
+    }
+
     /// Handles a container's exit.
     pub(crate) async fn handle_exit(self: &Arc<Self>, handle: &Arc<ContainerHandle>, exit: ProcessExit) -> Result<()> {
         let record = handle.record();
@@ -106,11 +123,7 @@ impl EngineInner {
             false => self.clean_up(handle, &record).await,
         };
         self.close_scratch(handle).await;
-        if LayerDurability::of(&record.spec) == LayerDurability::AtExit
-            && let Err(error) = self.options.images.sync_snapshot(handle.id.as_str()).await
-        {
-            tracing::warn!(container = %handle.id, %error, "cannot write the container's files to the disk");
-        }
+        self.sync_results(handle, &record).await;
         if self.going_down.load(Ordering::SeqCst) {
             handle.cell().exits += 1;
             handle.notify_waiters();

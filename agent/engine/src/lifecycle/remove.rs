@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hoist_proto::{id::ContainerId, label};
+use hoist_proto::id::ContainerId;
 use hoist_toolbox::CleanUp;
 
 use super::mounts;
@@ -174,8 +174,7 @@ impl EngineInner {
             let fits = options.until.is_none_or(|until| record.created < until)
                 && options.labels.iter().all(has)
                 && !options.without_labels.iter().any(has)
-                // Only its owner decides about the files of a session.
-                && !record.spec.labels.contains_key(label::SESSION);
+                && options.may_remove(&record.spec.labels);
             if !fits
                 || !matches!(
                     handle.status(),

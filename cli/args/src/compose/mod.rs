@@ -18,7 +18,7 @@ pub use self::{container::*, project::*, publish::*, up::*};
 pub struct UpCommand {
     #[command(flatten)]
     pub project: ProjectArgs,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = None)]
     pub up: UpArgs,
 }
 
@@ -27,7 +27,7 @@ pub struct UpCommand {
 pub struct DownCommand {
     #[command(flatten)]
     pub project: ProjectArgs,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = None)]
     pub down: DownArgs,
 }
 
@@ -36,7 +36,7 @@ pub struct DownCommand {
 pub struct WatchCommand {
     #[command(flatten)]
     pub project: ProjectArgs,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = None)]
     pub watch: WatchArgs,
 }
 

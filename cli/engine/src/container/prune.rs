@@ -10,7 +10,7 @@ use crate::prompt::confirm;
 /// Removes all stopped containers.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
-    if !args.force && !confirm(cx, "This will remove all stopped containers.")? {
+    if !args.force && !confirm(cx, "This will remove all stopped containers, except those of jobs and sessions.")? {
         return Ok(Exit::OK);
     }
     let (text, space) = prune(cx, &args.filters).await?;

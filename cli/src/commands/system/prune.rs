@@ -62,9 +62,12 @@ async fn prune_logs(cx: &Context, filter: &[String]) -> Result<LogsPruned, Failu
 
 fn question(args: &PruneArgs) -> String {
     let mut text =
-        "This will remove:\n  - all stopped containers\n  - all networks that no container uses\n".to_owned();
+        "This will remove:\n  - all stopped containers, except those of jobs and sessions\n  - all networks that no container uses\n".to_owned();
     if args.volumes {
         text.push_str("  - all volumes without a name that no container uses\n");
+        text.push_str(
+            "  - all deleted volumes, also those with a name, which \"hoist volume undelete\" can still bring back\n",
+        );
     }
     text.push_str(if args.all { "  - all images that no container uses\n" } else { "  - all images without a name\n" });
     text.push_str(if args.all { "  - all build cache\n" } else { "  - build cache that no image shares\n" });
