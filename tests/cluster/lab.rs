@@ -51,14 +51,21 @@ fn lab_machines_are_created_partitioned_and_removed() {
 fn power_loss_kills_containers_but_daemon_loss_does_not() {
     let lab = TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]);
     let status = |lab: &TestLab| lab.on("m1", &["ps", "-a", "--format", "{{.State}}"]).ok();
-    lab.on("m1", &["run", "-d", "hoist/hello"]).ok();
+    let id = lab.on("m1", &["run", "-d", "hoist/hello"]).ok();
 
     lab.lab(&["kill", "--daemon", "m1"]).ok();
     assert_eq!(lab.lab(&["ls", "--format", "{{.State}}"]).ok(), "down\n");
     lab.lab(&["start", "m1"]).ok();
     assert_eq!(status(&lab), "running\n");
 
+    // An open connection would keep the container's namespace in the same way.
+    let pid = lab.on("m1", &["inspect", "-f", "{{.State.Pid}}", id.trim()]).ok();
+    let _namespace = std::fs::File::open(format!("/proc/{}/ns/net", pid.trim())).unwrap();
+    let links = || lab.lab(&["exec", "m1", "--", "ip", "-o", "link"]).ok();
+    assert!(links().contains(": veth"), "{}", links());
+
     lab.lab(&["kill", "m1"]).ok();
+    assert!(!links().contains(": veth"), "{}", links());
     lab.lab(&["start", "m1"]).ok();
     assert_eq!(status(&lab), "exited\n");
 

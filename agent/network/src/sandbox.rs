@@ -99,6 +99,11 @@ pub(crate) fn create_veth_pair(
     Ok(VethPair { host: outside, inside: name.to_owned(), index: end.index })
 }
 
+/// Returns whether a link has a name that [`host_name`] returns.
+pub(crate) fn is_host_end(name: &str) -> bool {
+    name.strip_prefix("veth").is_some_and(|rest| rest.len() == 11 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// Returns an unused name for the host's end. Other tools recognise the prefix `veth`.
 fn host_name() -> String {
     static VETH_NAME_COUNTER: AtomicU32 = AtomicU32::new(0);

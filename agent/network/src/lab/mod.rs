@@ -23,6 +23,7 @@ use std::{
 use crate::mac::MacAddress;
 use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
 use crate::netns;
+use crate::sandbox;
 use crate::subnet::Subnet;
 
 const SWITCH_NAMESPACE: &str = "switch";
@@ -133,6 +134,28 @@ impl Lab {
             nix::unistd::sethostname(name)?;
             f()
         })
+    }
+
+    /// Deletes the links to a machine's containers, as a power failure would. A container's namespace can outlive its
+    /// processes by minutes, and would answer for its addresses beside its successor.
+    pub fn unplug_containers(&self, name: &str) -> Result<(), LabError> {
+        let unplug = || {
+            let mut rtnl = Rtnl::open()?;
+            for link in rtnl.links()?.into_iter().filter(|link| sandbox::is_host_end(&link.name)) {
+                let mut batch = NetlinkBatch::default();
+                batch.delete_link(&link.name);
+
+                match rtnl.send(batch) {
+                    // The kernel is removing the other namespaces at the same time.
+                    Err((_, refusal)) if refusal.errno != nix::errno::Errno::ENODEV => return Err(refusal.into()),
+                    _ => {}
+                }
+            }
+            Ok(())
+        };
+
+        let failed = |source| LabError::Machine { name: name.to_owned(), doing: "switch off", source };
+        self.run_in_machine(name, unplug).map_err(failed)
     }
 
     /// Blocks all packets that a machine receives from these addresses, replacing the previous list. Outgoing packets

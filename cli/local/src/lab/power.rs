@@ -16,6 +16,7 @@ pub fn kill(args: &LabKillArgs, mut state: LabState, printer: Printer) -> Result
         } else {
             machine::cut_power(&state.place, &node.name)?;
             machine::clear_run_root(&state.place, &node.name)?;
+            state.place.lab().unplug_containers(&node.name).map_err(|error| Failure::from_error(&error))?;
         }
         printer.line(&node.name)?;
     }
