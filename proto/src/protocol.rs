@@ -17,7 +17,7 @@ impl Protocol {
     /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self(22);
+    pub const NEWEST: Self = Self(23);
 
     /// The first version in which the log can record a change of only a task's status.
     pub const STATUS_ONLY_UPDATES: Self = Self(2);
@@ -81,6 +81,8 @@ impl Protocol {
     /// The first version in which the services and tasks of finished jobs are archived. Those on nodes with an older version
     /// are not.
     pub const ARCHIVED_JOBS: Self = Self(22);
+    /// The first version in which the access rules have `run_images` and `queued_gpus`.
+    pub const ACCESS_WITH_QUEUE: Self = Self(23);
 
     /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
@@ -139,7 +141,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(99).unwrap_err().to_string(),
-            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 22"
+            "version 99 of the cluster's protocol is not supported by this binary: expected 1 to 23"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

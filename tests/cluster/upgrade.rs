@@ -13,7 +13,7 @@ use crate::support::{
 };
 
 /// The newest version of the cluster's protocol.
-const NEWEST: &str = "22";
+const NEWEST: &str = "23";
 
 /// Returns the older build, and the flags of its daemon.
 fn earlier() -> (String, &'static [&'static str]) {

@@ -133,6 +133,17 @@ pub(super) async fn account(state: &ApiState, rules: &AccessRules, user: UserKey
     account
 }
 
+/// Returns the user of the Unix account with this id. One that cannot be looked up is named by its id, and has no groups.
+pub(crate) async fn user_with_id(state: &ApiState, control: &ControlApi, uid: u32) -> AccessUser {
+    let found = match control.access() {
+        Some(access) => account(state, &access.rules, UserKey::Uid(uid)).await,
+        None => None,
+    };
+    let unknown = || AccessUser { name: format!("uid {uid}"), groups: BTreeSet::new() };
+
+    found.map_or_else(unknown, |account| AccessUser { name: account.name, groups: account.groups })
+}
+
 /// Returns the user with this name, and the groups of the Unix account of that name.
 #[hoist_toolbox::boxed]
 pub async fn user_named(state: &ApiState, control: &ControlApi, name: &str) -> AccessUser {

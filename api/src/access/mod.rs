@@ -27,9 +27,9 @@ use axum::{
 pub use hoist_manager::chronicle::without_output;
 use hoist_proto::spec::{Confinement, UserRights};
 
-pub(crate) use self::gate::admit;
 pub use self::refusals::record as record_refusal;
 pub use self::{credentials::user_named, endpoint::keep_endpoint, owners::project_of_container};
+pub(crate) use self::{credentials::user_with_id, gate::admit};
 use crate::{ApiState, error::ApiError};
 
 tokio::task_local! {

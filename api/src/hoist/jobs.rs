@@ -76,6 +76,12 @@ pub(super) async fn with_image(
     headers: &HeaderMap,
     spec: &mut JobSpec,
 ) -> Result<(), ApiError> {
+    if let Some(run_as) = peer.caller().run_as {
+        let control = state.control()?;
+        let user = crate::access::user_with_id(state, &control, run_as.uid).await;
+        control.confine_job_images(&user, &mut spec.container).await?;
+    }
+
     spec.image = state.member.resolve_task_image(&spec.container.image, origin_node(headers).as_ref()).await;
     let text = spec.container.image.trim_start_matches("sha256:");
     let is_guess =

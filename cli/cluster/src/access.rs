@@ -125,6 +125,7 @@ fn describe_limits(rule: &ProjectRule) -> String {
 
     let ports: Vec<String> = rule.ports.iter().map(ToString::to_string).collect();
     let gpus = Vec::from_iter((rule.gpus > 0).then(|| rule.gpus.to_string()));
+    let queued_gpus = Vec::from_iter((rule.queued_gpus > 0).then(|| rule.queued_gpus.to_string()));
     let lists = [
         ("hosts", &rule.hosts),
         ("ports", &ports),
@@ -132,6 +133,7 @@ fn describe_limits(rule: &ProjectRule) -> String {
         ("capabilities", &rule.capabilities),
         ("external", &rule.external),
         ("gpus", &gpus),
+        ("queued_gpus", &queued_gpus),
     ];
 
     let listed = lists.iter().filter(|(_, items)| !items.is_empty());

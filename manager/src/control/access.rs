@@ -101,6 +101,12 @@ impl ControlApi {
 
         let require = |tables: &Tables| protocol_version::require(tables, Protocol::ACCESS, "hoist access rules");
         self.inner.store.view(require).map_err(ControlError::Precondition)?;
+        if rules.projects.values().any(|rule| !rule.run_images.is_empty() || rule.queued_gpus > 0) {
+            let require = |tables: &Tables| {
+                protocol_version::require(tables, Protocol::ACCESS_WITH_QUEUE, "a rule with run_images or queued_gpus")
+            };
+            self.inner.store.view(require).map_err(ControlError::Precondition)?;
+        }
         if rules.endpoint.is_some() {
             self.local_authority().await?;
         }

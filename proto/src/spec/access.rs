@@ -107,7 +107,8 @@ impl AccessRules {
     pub fn rights_of(&self, user: &AccessUser) -> UserRights {
         let grant = |rule: &ProjectRule| {
             if user.is_among(&rule.deploy) {
-                let limits = ProjectRule { view: Vec::new(), deploy: Vec::new(), ..rule.clone() };
+                let limits =
+                    ProjectRule { view: Vec::new(), deploy: Vec::new(), run_images: Vec::new(), ..rule.clone() };
                 return Some(ProjectGrant { role: ProjectRole::Deploy, limits });
             }
             user.is_among(&rule.view).then(|| ProjectGrant { role: ProjectRole::View, limits: ProjectRule::default() })
@@ -115,6 +116,15 @@ impl AccessRules {
 
         let projects = self.projects.iter().filter_map(|(pattern, rule)| Some((pattern.clone(), grant(rule)?)));
         UserRights { user: user.name.clone(), is_admin: user.is_among(&self.admins), projects: projects.collect() }
+    }
+
+    /// Returns whether a user of the queue may use a project's images. Those of a project that only admins deploy are for all.
+    pub fn may_run_images(&self, user: &AccessUser, project: &str) -> bool {
+        let rules = || self.projects.iter().filter(|(pattern, _)| name_fits(pattern, project)).map(|(_, rule)| rule);
+
+        user.is_among(&self.admins)
+            || rules().all(|rule| rule.deploy.is_empty())
+            || rules().any(|rule| user.is_among(&rule.deploy) || user.is_among(&rule.run_images))
     }
 }
 
@@ -172,6 +182,7 @@ fn covers(wider: &ProjectRule, narrower: &ProjectRule) -> bool {
     wider.trusted
         || !narrower.trusted
             && wider.gpus >= narrower.gpus
+            && wider.queued_gpus >= narrower.queued_gpus
             && has_all(&wider.hosts, &narrower.hosts)
             && has_all(&wider.ports, &narrower.ports)
             && has_all(&wider.mounts, &narrower.mounts)

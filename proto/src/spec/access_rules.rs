@@ -34,6 +34,9 @@ pub struct ProjectRule {
     pub view: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deploy: Vec<String>,
+    /// Users without root who may run jobs and sessions with the project's images, besides those who deploy it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub run_images: Vec<String>,
     /// The hosts of routes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
@@ -51,6 +54,9 @@ pub struct ProjectRule {
     /// How many GPUs all containers of a project may have together.
     #[serde(skip_serializing_if = "is_zero")]
     pub gpus: u32,
+    /// How many more its services may get from the queue, which charges them to the user who deploys.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub queued_gpus: u32,
     /// Lifts all limits, which equals root on every node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub trusted: bool,
@@ -146,7 +152,8 @@ impl AccessRules {
 
     /// Returns all users and groups that the rules name.
     pub fn members(&self) -> impl Iterator<Item = &String> {
-        let of_projects = self.projects.values().flat_map(|rule| rule.view.iter().chain(&rule.deploy));
+        let of_projects =
+            self.projects.values().flat_map(|rule| rule.view.iter().chain(&rule.deploy).chain(&rule.run_images));
         self.admins.iter().chain(of_projects)
     }
 
@@ -218,6 +225,7 @@ impl ProjectRule {
         self.capabilities.extend_from_slice(&other.capabilities);
         self.external.extend_from_slice(&other.external);
         self.gpus = self.gpus.max(other.gpus);
+        self.queued_gpus = self.queued_gpus.max(other.queued_gpus);
         self.trusted |= other.trusted;
     }
 

@@ -155,6 +155,42 @@ fn is_project_image(project: &str, name: &str) -> bool {
     }
 }
 
+/// Whose an image is, as far as its name shows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ImageOwner {
+    /// It was built, sent or pushed for this project.
+    Project(String),
+    /// It was sent for the jobs of the user with this id.
+    User(u32),
+    /// An id, a template or another of Hoist's own names, which may stand for anybody's image.
+    Unknown,
+    Nobody,
+}
+
+impl ImageOwner {
+    pub fn of(name: &str, registry_domains: &BTreeSet<String>) -> Self {
+        let lower = name.to_ascii_lowercase();
+        let is_hex = lower.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if lower.starts_with("sha256:") || is_hex && name.len() == 64 || name.contains("{{") {
+            return Self::Unknown;
+        }
+
+        if let Some(path) = pushed_path(registry_domains, &lower) {
+            return Self::Project(path.split('/').next().unwrap_or(path).to_owned());
+        }
+        if !lower.contains(RESERVED_DOMAIN) {
+            return Self::Nobody;
+        }
+        if let Some(uid) = super::private_image_owner(name) {
+            return Self::User(uid);
+        }
+
+        let mut segments = name.split(['/', '.']).filter_map(|segment| segment.strip_prefix("project-"));
+        let project = segments.find(|project| is_project_image(project, name));
+        project.map_or(Self::Unknown, |project| Self::Project(project.to_owned()))
+    }
+}
+
 /// Returns the name under which a project's own image is stored.
 pub fn project_image_name(project: &str, name: &str) -> String {
     if is_project_image(project, name) {
@@ -215,5 +251,20 @@ mod tests {
         assert!(shop.check_image("api", &of("billing"), true).is_err());
         assert!(shop.check_image("api", &of("gone"), false).is_err());
         assert!(shop.check_image("api", &of("elsewhere"), true).is_ok());
+    }
+
+    #[test]
+    fn the_name_of_an_image_shows_its_owner() {
+        let owner = |name: &str| ImageOwner::of(name, &["hub:2378".to_owned()].into());
+
+        for name in ["hoist.invalid/project-shop/web:1", "hoist.invalid/files:ab.project-shop", "HUB:2378/shop/web"] {
+            assert_eq!(owner(name), ImageOwner::Project("shop".into()), "{name}");
+        }
+        for name in ["sha256:ab", "hoist.invalid/files:ab", "docker.io/hoist.invalid/project-shop/web", "{{.Node.ID}}"]
+        {
+            assert_eq!(owner(name), ImageOwner::Unknown, "{name}");
+        }
+        assert_eq!(owner("hoist.invalid/user-7/project-shop:1"), ImageOwner::User(7));
+        assert_eq!(owner("other:2378/shop/web"), ImageOwner::Nobody);
     }
 }

@@ -47,6 +47,24 @@ fn accounts_have_roles_on_managers_and_none_on_workers() {
     assert!(over_ssh(GUARDED, "m1", "compose -p shop stop").fails(1).contains("projects.shop.deploy"));
     assert!(manager.hoist(&format!("audit --user {ADMIN}")).ok().contains("shop"));
 
+    // The queue is no way to a project's images.
+    let image = "hoist.invalid/project-shop/web";
+    manager.hoist(&format!("tag busybox {image}")).ok();
+    let id = manager.hoist("inspect -f {{.Id}} busybox").ok();
+    let submit = |user: &str, arguments: &str| over_ssh(user, "m1", &format!("job submit --hold {arguments} true"));
+    submit(ADMIN, image).ok();
+    submit(GUARDED, "busybox").ok();
+    for arguments in [image.to_owned(), format!("--mount type=image,source={image},target=/web busybox")] {
+        let refused = submit(GUARDED, &arguments);
+        assert!(refused.code != 0 && refused.stderr.contains("projects.shop.run_images"), "{}", refused.stderr);
+    }
+    assert!(submit(GUARDED, id.trim()).stderr.contains("use the name of the image"));
+
+    manager.write("/root/access.yaml", &RULES.replace("view:", "run_images: [fleet-guarded], view:"));
+    manager.hoist("access rules /root/access.yaml").ok();
+    submit(GUARDED, image).ok();
+    manager.hoist("job cancel 1 2 3").ok();
+
     machines.on_laptop(&write("privileged: true")).ok();
     assert!(over_ssh(ADMIN, "m1", "compose -p shop up -d").fails(1).contains("trusted"));
 

@@ -182,3 +182,22 @@ volumes: {db: {}}")
     assert_eq!(team.m1("image inspect -f {{.Id}} busybox").ok(), shared);
     assert!(wait_until(|| bea.hoist("compose exec -T db cat /built /run/secrets/key").stdout == "theirs\ntheirs"));
 }
+
+#[test]
+fn queued_gpus_are_only_for_services_that_the_queue_charges() {
+    let team = Team::new(1, 0);
+    team.set_rules(&RULES.replace("ports: [8080]", "queued_gpus: 1"));
+    let ci = team.user("ci", "shop");
+    let plan = |settings: &str| {
+        ci.write("compose.yaml", &format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}], {settings}}}}}"));
+        ci.hoist("up --dry-run").stderr
+    };
+    let charged = "x-hoist-queue: {user: ci}";
+
+    for settings in ["", "x-hoist-queue: {}", &format!("{charged}, deploy: {{replicas: 2}}")] {
+        assert!(plan(settings).contains("queued_gpus and gpus in projects.shop"), "{settings}");
+    }
+
+    assert!(!plan(charged).contains("of the access rules"));
+    ci.is_refused("compose run llm true", "queued_gpus and gpus in projects.shop");
+}

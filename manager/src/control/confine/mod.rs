@@ -6,8 +6,10 @@
 //! - `container` and `service`: the settings. `objects`: whose the volumes, networks, secrets and hosts are.
 //! - `request`: what must be refused before the daemon reads a file or fetches an image.
 //! - `standalone`: containers, volumes and networks that go straight to the engine, as for `compose run`.
+//! - `job_images`: the other direction, in which a user of the queue asks for a project's image.
 
 mod container;
+mod job_images;
 mod objects;
 mod request;
 mod service;

@@ -212,9 +212,20 @@ impl<'a> Review<'a> {
             ServiceMode::Global | ServiceMode::GlobalJob => self.tables.nodes().len() as u64,
         };
 
-        let of_services = self.services().map(|spec| gpus_of(&spec.task.container).saturating_mul(most_tasks(spec)));
-        let wanted = of_services.fold(of_others, u64::saturating_add);
-        if wanted > self.confinement.limits.gpus.into() {
+        let most_gpus = |spec: &ServiceSpec| gpus_of(&spec.task.container).saturating_mul(most_tasks(spec));
+        let is_charged = |spec: &&ServiceSpec| spec.task.queue.as_ref().is_some_and(|queue| queue.user.is_some());
+        let all = self.services().map(most_gpus).fold(of_others, u64::saturating_add);
+        let charged = self.services().filter(is_charged).map(most_gpus).fold(0, u64::saturating_add);
+
+        let limits = &self.confinement.limits;
+        let wanted = all - charged.min(limits.queued_gpus.into());
+        if wanted > limits.gpus.into() && limits.queued_gpus > 0 {
+            self.refusals.push(format!(
+                "project {} may have {} GPUs in services with x-hoist-queue: {{user: {}}} and {} others, and asks for {all}: see \
+                 queued_gpus and gpus in projects.{} of the access rules",
+                self.confinement.project, limits.queued_gpus, self.confinement.rights.user, limits.gpus, self.confinement.entry
+            ));
+        } else if wanted > limits.gpus.into() {
             self.refusals.push(format!(
                 "project {} may have {} GPUs, and asks for {wanted}: an admin can set gpus: {wanted} in projects.{} of the access rules",
                 self.confinement.project, self.confinement.limits.gpus, self.confinement.entry
