@@ -29,7 +29,7 @@ fn may_sleep(service: &Service) -> bool {
 /// What a service has to do, apart from requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Duty {
-    /// An update has to be watched, or a service that depends on it runs.
+    /// An update has to be watched, a backup dumps its data, or a service that depends on it runs.
     Needed,
     Serving,
     /// It is asleep, or still starting.
@@ -51,6 +51,7 @@ fn duty(tables: &Tables, service: &Service) -> Duty {
     if service.spec.is_asleep() && is_being_restored(tables, service) {
         Duty::BeingRestored
     } else if is_updating
+        || tables.is_being_dumped(&service.spec.name)
         || dependent_tasks.any(|task| task.desired <= TaskState::Running && !task.status.state.is_final())
     {
         Duty::Needed
@@ -69,7 +70,7 @@ async fn set_asleep(leader: &Leader, service: &Service, is_asleep: bool, duty: D
 
     let (what, cause) = match duty {
         _ if is_asleep => ("went to sleep", "it has had no request for its idle time"),
-        Duty::Needed => ("woke up", "an update or another service needs it"),
+        Duty::Needed => ("woke up", "an update, a backup or another service needs it"),
         _ => ("woke up", "a request has arrived"),
     };
     let entry = Entry::new(leader.now(), EntryKind::Scale, format!("service {}", service.spec.name), what);

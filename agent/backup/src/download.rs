@@ -14,7 +14,7 @@ use crate::{
     BackupError,
     repository::Repository,
     session::{Session, lock},
-    writers::running_users,
+    writers::{has_running_reader, running_users},
 };
 
 pub(crate) struct Download {
@@ -23,7 +23,9 @@ pub(crate) struct Download {
 }
 
 async fn check_unused(engine: &Engine, destination: &RestoreDestination) -> Result<(), BackupError> {
-    if running_users(engine, &destination.source).await?.is_empty() {
+    // A reader would keep the replaced files, which are deleted later.
+    let has_reader = has_running_reader(engine, &destination.source).await;
+    if !has_reader && running_users(engine, &destination.source).await?.is_empty() {
         return Ok(());
     }
     Err(BackupError::InUse(format!("{} {}", destination.kind, destination.source)))

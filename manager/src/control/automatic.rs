@@ -80,7 +80,8 @@ impl ControlApi {
         let update = self.inner.store.update(|tx| {
             let is_due =
                 |there: &&Arc<Service>| there.spec.sleep_after.is_some() && there.spec.is_asleep() != is_asleep;
-            if tx.services().get(id).filter(is_due).is_none() {
+            let Some(there) = tx.services().get(id).filter(is_due) else { return Ok(()) };
+            if is_asleep && tx.is_being_dumped(&there.spec.name) {
                 return Ok(());
             }
 

@@ -14,8 +14,12 @@ use crate::{
     placement::{inventory, moves, volumes::noted},
 };
 
-/// Returns the nodes that are away with the copy of a volume that a restore on this node replaces.
-fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId) -> Vec<NodeId> {
+/// Returns the nodes with the copy of a volume that a restore on this node replaces. They are away, or have returned
+/// when the restore could no longer be called off.
+fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId, generation: u64) -> Vec<NodeId> {
+    let is_claimed = |id: &NodeId| {
+        claims::on_source(tables, name).iter().any(|record| record.node == *id && claims::is_current(record))
+    };
     let is_down = |id: &&NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Down);
     let mut holders = inventory::holders(tables, name);
     let in_use = match holders.next_back() {
@@ -23,11 +27,11 @@ fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId) -> Vec<NodeId
         Some(latest) if latest == node => holders.next_back().filter(|other| claims::is_outdated(tables, name, other)),
         latest => latest,
     };
-    let down = in_use.filter(is_down);
+    let former = in_use.filter(|id| is_down(id) || generation > 0 && *id != node && is_claimed(id));
 
     let claimed = claims::on_source(tables, name).into_iter().map(|record| &record.node);
     let removed = claimed.filter(|id| tables.nodes().get(id).is_none());
-    down.into_iter().chain(removed).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+    former.into_iter().chain(removed).cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Records that a node has a volume that was restored there, so that tasks go there at once.
@@ -37,7 +41,7 @@ pub(super) fn note_restored_volume(
     node: &NodeId,
     generation: u64,
 ) -> Result<(), StoreError> {
-    let replaced = replaced_by_restore(tx, name, node);
+    let replaced = replaced_by_restore(tx, name, node, generation);
     note_holder(tx, name, node)?;
     let Some(id) = tx.volumes().named(name).map(|volume| volume.id.clone()) else { return Ok(()) };
 

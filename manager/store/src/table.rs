@@ -309,6 +309,11 @@ impl Tables {
         self.backup_jobs.by(RecordIndex::Subset, subset::OPEN_JOBS)
     }
 
+    /// Returns whether a backup is running a dump command in the service with this name, or is about to.
+    pub fn is_being_dumped(&self, service: &str) -> bool {
+        self.open_backup_jobs().any(|job| job.dumped_services().any(|name| name == service))
+    }
+
     pub fn backup_reports(&self) -> &Table<BackupReport> {
         &self.backup_reports
     }

@@ -123,6 +123,12 @@ impl BackupJob {
         }
     }
 
+    /// Returns the services that have to run now, because the job dumps their data.
+    pub fn dumped_services(&self) -> impl Iterator<Item = &str> {
+        let parts = self.backed_up_parts().iter().filter(|_| self.phase == BackupPhase::Preparing);
+        parts.filter(|covered| covered.policy.mode.is_dump()).flat_map(|covered| covered.part.services())
+    }
+
     pub fn restored_parts(&self) -> &[RestoredPart] {
         match &self.work {
             BackupWork::Restore { parts, .. } => parts,

@@ -85,6 +85,37 @@ fn a_request_to_a_sleeping_service_waits_for_its_restore() {
 }
 
 #[test]
+fn a_sleeping_service_is_woken_for_its_dump() {
+    let web = "image: busybox, init: true, command: httpd -f -h /data, volumes: ['data:/data']";
+    let sleeps = "x-hoist-route: {host: shop.test, port: 80}, x-hoist-scale: {idle: 1s}";
+    let data = "x-hoist-backup: {to: offsite, dump: {service: web, command: 'sleep 3; echo rows'}}";
+    let host = host_with_project(&format!(
+        "name: shop\nservices: {{web: {{{web}, {sleeps}}}}}\nvolumes: {{data: {{{data}}}}}"
+    ));
+    wait_for_output(&host, "hoist ps -q", "");
+
+    shell(&host, "hoist backup run shop_data; hoist backup restore shop_data --as copy").ok();
+
+    assert_eq!(shell(&host, "hoist run --rm -v copy:/data busybox cat /data/dump").ok(), "rows\n");
+    wait_for_output(&host, "hoist ps -q", "");
+}
+
+#[test]
+fn a_directory_is_not_restored_under_a_service_that_reads_a_part_of_it() {
+    let idle = "image: busybox, init: true, command: sleep 1000";
+    let app = format!("app: {{{idle}, volumes: ['./site:/data'], x-hoist-backup: {{to: offsite}}}}");
+    let web = format!("web: {{{idle}, volumes: ['./site/public:/srv:ro']}}");
+    let host = host_with_project(&format!("name: shop\nservices: {{{app}, {web}}}"));
+    shell(&host, "echo good >site/public/page; hoist backup run shop; echo bad >site/public/page").ok();
+
+    let refused = shell(&host, "hoist compose stop app; hoist backup restore shop_app").fails(1);
+    assert!(refused.contains("is in use"), "{refused}");
+
+    shell(&host, "hoist compose stop; hoist backup restore shop_app; hoist compose start").ok();
+    assert_eq!(shell(&host, "hoist compose exec -T web cat /srv/page").ok(), "good\n");
+}
+
+#[test]
 fn a_backup_is_finished_after_its_daemon_has_died() {
     let mut host = host_with_notes("{to: offsite}");
     make_restic_hang(&host, "backup");

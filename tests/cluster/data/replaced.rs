@@ -91,3 +91,37 @@ fn a_stopped_project_restarts_although_its_migration_fails_the_second_time() {
     shop.shell("m1", "hoist compose stop; hoist compose restart").ok();
     assert_eq!(shop.rows(), rows);
 }
+
+#[test]
+fn a_restore_on_another_node_is_called_off_if_the_lost_node_returns() {
+    let shop = ShopLab::new(1, 1);
+    shop.shell("m1", "hoist backup target add offsite $PWD/offsite").ok();
+    shop.up(&format!("x-hoist-backup: {{to: offsite}}\n{DATABASE_YAML}")).ok();
+    shop.rows();
+    shop.shell("m1", "hoist backup run shop; hoist compose exec -T db sh -c 'echo later >/data/rows; sync /data/rows'")
+        .ok();
+    shop.lab(&["kill", "w1"]).ok();
+    shop.wait_until_down("w1");
+
+    let restic = shop.shell("m1", "command -v restic").ok();
+    let marks = shop.path().display().to_string();
+    let wait = format!("touch {marks}/reading; until test -e {marks}/returned; do sleep 0.1; done");
+    shop.replace_program(
+        "restic",
+        &format!("case \" $* \" in *' restore '*) {wait}; esac; exec {} \"$@\"", restic.trim()),
+    );
+
+    std::thread::scope(|scope| {
+        let restore = scope.spawn(|| shop.m1("backup restore shop_db --node m1"));
+        assert!(wait_until(|| shop.path().join("reading").exists()));
+        shop.lab(&["start", "w1"]).ok();
+        shop.wait_for("m1", "node inspect -f {{.Status.State}} w1", "ready");
+        std::fs::write(shop.path().join("returned"), "").unwrap();
+
+        let error = restore.join().unwrap().fails(1);
+        assert!(error.contains("node w1 has returned"), "{error}");
+    });
+
+    assert_eq!(shop.rows(), "later\n");
+    assert_eq!(shop.m1("volume ls -q").ok(), "");
+}

@@ -12,7 +12,7 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{
         BackupMode, BackupPhase, BackupPolicy, BackupSet, BackupTarget, BackupWork, CoveredPart, DataKind, SecretText,
-        SnapshotNote, StoredSnapshot, TargetContent, Task, TaskState, VolumeStep, backup_step::*,
+        ServiceLifecycle, SnapshotNote, StoredSnapshot, TargetContent, Task, TaskState, VolumeStep, backup_step::*,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -120,6 +120,20 @@ impl BackupPlan {
             ids.extend(users.filter(|task| !is_job(task) && is_reachable(task)).map(|task| task.id.clone()));
         }
         ids
+    }
+}
+
+/// Returns whether a service has yet to wake up, or to pass its first health check.
+fn is_starting(tables: &Tables, name: &str) -> bool {
+    let Some(service) = tables.services().named(name) else { return false };
+    if service.spec.lifecycle != ServiceLifecycle::Running {
+        return false;
+    }
+
+    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+    match service.spec.sleep_after {
+        Some(_) => service.spec.is_asleep() || !wanted.any(|task| task.status.is_serving()),
+        None => wanted.any(|task| task.status.is_awaiting_healthcheck()),
     }
 }
 
@@ -248,6 +262,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
     /// Returns the moment that the copies show.
     async fn copy(&self, plan: &BackupPlan, target: &BackupTarget) -> Result<Timestamp, JobError> {
         let has_dump = plan.parts.iter().any(|covered| covered.policy.mode.is_dump());
+        self.await_dumped_services(plan).await?;
         self.ask_all(
             plan.preparations(target),
             plan.stall_timeout(if has_dump { DUMP_STALL_TIMEOUT } else { STALL_TIMEOUT }),
@@ -273,6 +288,20 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
         self.enter(BackupPhase::Copied).await?;
         Ok(moment)
+    }
+
+    /// The command of a dump needs its service to be ready. The leader wakes a sleeping one for it.
+    async fn await_dumped_services(&self, plan: &BackupPlan) -> Result<(), JobError> {
+        let dumped = plan.parts.iter().filter(|covered| covered.policy.mode.is_dump());
+        let names: BTreeSet<&str> = dumped.flat_map(|covered| covered.part.services()).collect();
+
+        for name in names {
+            let ready = self.control.inner.store.wait_for(|tables| (!is_starting(tables, name)).then_some(()));
+            timeout(plan.stall_timeout(STALL_TIMEOUT), ready).await.map_err(|_| {
+                ControlError::Precondition(format!("service {name} was not ready for its dump within stall_timeout"))
+            })?;
+        }
+        Ok(())
     }
 
     /// A migration that is stopped would be left half done, and run again afterwards.

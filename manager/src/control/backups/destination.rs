@@ -330,6 +330,22 @@ pub(super) fn volumes_elsewhere(tables: &Tables, restored: &RestoredPart) -> Vec
     warnings
 }
 
+/// A restore on another node was accepted because the data's own node was down. If that is back, its services write there
+/// again, and the backup must not take the place of what they have written.
+pub(super) fn check_not_returned(tables: &Tables, restored: &RestoredPart) -> Result<(), ControlError> {
+    let part = &restored.snapshot.note.part;
+    let present = present_node(tables, part).filter(|_| restored.is_in_place);
+    let Some(returned) = present.filter(|node| **node != restored.node && is_up(tables, node)) else { return Ok(()) };
+
+    Err(ControlError::Conflict(format!(
+        "nothing was restored, because node {} has returned with {} {}; if you still need the backup, restore it there, or \
+         under another name with --as",
+        node_name(tables, returned),
+        part.kind,
+        part.name()
+    )))
+}
+
 /// A node only knows its own writers of a path on a shared file system.
 pub(super) fn check_no_remote_writer(tables: &Tables, restored: &RestoredPart) -> Result<(), ControlError> {
     let source = &restored.destination.source;

@@ -14,7 +14,7 @@ use hoist_store::{StoreError, Tx};
 use hoist_toolbox::chain;
 
 use super::{
-    destination::{check_no_remote_writer, owner_tasks, volumes_elsewhere},
+    destination::{check_no_remote_writer, check_not_returned, owner_tasks, volumes_elsewhere},
     jobs,
     runner::{JobRun, RETRY_DELAY, abandonment},
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older},
@@ -57,7 +57,10 @@ impl<N: BackupNodes> JobRun<'_, N> {
             if !board.is_awaited(&job.id) {
                 return Err(abandonment());
             }
-            parts.iter().try_for_each(|restored| check_no_remote_writer(tx, restored))?;
+            for restored in parts {
+                check_no_remote_writer(tx, restored)?;
+                check_not_returned(tx, restored)?;
+            }
 
             let sources: BTreeSet<&String> = parts.iter().map(|restored| &restored.destination.source).collect();
             let reads_them = |other: &BackupJob| {
