@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     claims,
-    placement::{AffinityResolver, NodeAffinity, checkpoints, data, volumes},
+    placement::{AffinityResolver, NodeAffinity, awaited, checkpoints, data, volumes},
     sweep::SweepTimer,
     tasks::{
         PredecessorState, awaits_queue, dismiss_predecessor, is_lost, node_with_unknown_twin, predecessor,
@@ -86,6 +86,8 @@ impl SchedulerLoopState {
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {
                 // The service's tasks may now be allowed to start without their volumes.
                 roomier |= before.spec.labels != after.spec.labels;
+                // Or it may no longer keep resources for its next tasks.
+                roomier |= before.spec.lifecycle != after.spec.lifecycle || before.spec.mode != after.spec.mode;
             }
         }
         if roomier {
@@ -165,14 +167,36 @@ async fn place_fresh(store: &Store, memory: &mut SchedulerLoopState, sweep: &mut
                 (task.meta.created, is_free, task.service_name.clone(), task.slot)
             };
             pending.sort_by_cached_key(key);
-            let mut homes = AffinityResolver::default();
-            for task in pending {
-                place(tx, memory, &mut homes, &task)?;
-            }
+            place_all(tx, memory, pending)?;
             sweep.end(tx);
             Ok(())
         })
         .await
+}
+
+/// Places first the tasks that return to their data, and keeps the others from the resources of those that cannot yet.
+fn place_all(tx: &mut Tx<'_>, memory: &mut SchedulerLoopState, pending: Vec<Arc<Task>>) -> Result<(), StoreError> {
+    let mut stand_ins = awaited::with_data(tx);
+    let is_awaited =
+        |task: &Arc<Task>| stand_ins.iter().any(|other| other.service == task.service && other.slot == task.slot);
+    let (returning, others): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_awaited);
+
+    let mut homes = AffinityResolver::default();
+    for task in &returning {
+        place(tx, memory, &mut homes, task)?;
+    }
+    if !returning.is_empty() {
+        stand_ins = awaited::with_data(tx);
+    }
+
+    stand_ins.retain(|task| memory.snapshot.place(task).is_ok());
+    for task in &others {
+        place(tx, memory, &mut homes, task)?;
+    }
+    for task in &stand_ins {
+        memory.snapshot.apply_task_change(&task.id, None);
+    }
+    Ok(())
 }
 
 fn place(
@@ -183,19 +207,27 @@ fn place(
 ) -> Result<(), StoreError> {
     let now: Timestamp = tx.now();
     let snapshot = &mut memory.snapshot;
-    let mut on = |node: NodeId| snapshot.place(&Task { node: Some(node), ..task.clone() });
+    let on =
+        |snapshot: &mut SchedulerSnapshot, node: NodeId| snapshot.place(&Task { node: Some(node), ..task.clone() });
     let placed = match wait_for_predecessor(tx, task).unwrap_or_else(|| homes.find(tx, task)) {
         NodeAffinity::Anywhere => place_anywhere(snapshot, task),
         NodeAffinity::Rather(nodes) => {
-            let there =
-                nodes.into_iter().filter(|node| task.rejected_on.last() != Some(node)).find_map(|node| on(node).ok());
+            let there = nodes
+                .into_iter()
+                .filter(|node| task.rejected_on.last() != Some(node))
+                .find_map(|node| on(snapshot, node).ok());
             there.map_or_else(|| place_anywhere(snapshot, task), Ok)
         }
         NodeAffinity::Data { nodes, data } => {
             let mut refused = None;
             let mut there = None;
             for node in nodes {
-                match on(node.clone()) {
+                let placed = if has_run_on(tx, task, &node) {
+                    snapshot.place_again(task, &node)
+                } else {
+                    on(snapshot, node.clone())
+                };
+                match placed {
                     Ok(placed) => {
                         there = Some(placed);
                         break;
@@ -208,7 +240,7 @@ fn place(
         }
         NodeAffinity::Nowhere(why) => Err(why),
         NodeAffinity::With { node, container } => {
-            on(node).map_err(|why| format!("must run on the node of container {container}: {why}"))
+            on(snapshot, node).map_err(|why| format!("must run on the node of container {container}: {why}"))
         }
         NodeAffinity::Waits(why) => return postpone(tx, memory, task, &why),
     };
@@ -244,6 +276,17 @@ fn place(
             tx.modify::<Task>(&task.id, |task| task.status.error = Some(why))
         }
     }
+}
+
+/// Returns whether the task's slot has run on a node with the same definition. A backup or its sleep stops such a task, and
+/// it must be able to return to its data even if the node takes no new tasks.
+fn has_run_on(tables: &Tables, task: &Task, node: &NodeId) -> bool {
+    tables.tasks_of(&task.service).any(|earlier| {
+        earlier.slot == task.slot
+            && earlier.spec_hash == task.spec_hash
+            && earlier.node.as_ref() == Some(node)
+            && earlier.status.container_id.is_some()
+    })
 }
 
 /// Lets a task wait for a temporary condition, which is not a failure.

@@ -59,7 +59,7 @@ pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
         kind: NodeFilterKind::Fitness,
     },
     NodeFilter {
-        suits: |_, state, _| state.node.spec.availability != Availability::Pause,
+        suits: |needs, state, _| needs.is_returning || state.node.spec.availability != Availability::Pause,
         explain: |n, _| format!("{n} {} paused", is_or_are(n)),
         kind: NodeFilterKind::Fitness,
     },

@@ -18,15 +18,14 @@ pub struct TaskRequirements {
     pub(crate) of_job: bool,
     /// Whether its node has to check what the access rules allow.
     pub(crate) is_fenced: bool,
+    /// Whether it takes the place of a task on the same node, which a pause does not forbid.
+    pub(crate) is_returning: bool,
     pub(crate) ports: Vec<(Protocol, u16)>,
     /// 0 means no limit.
     pub(crate) most_per_node: u32,
     pub(crate) spread: Vec<String>,
     pub(crate) strategy: PlacementStrategy,
 }
-
-/// The label of containers that belong to a job.
-const JOB_ID_LABEL: &str = "hoist.job.id";
 
 impl TaskRequirements {
     /// Returns the requirements of a task.
@@ -40,8 +39,9 @@ impl TaskRequirements {
             nano_cpus: container.resources.reserved_nano_cpus.unwrap_or(0),
             memory: container.resources.reserved_memory.unwrap_or(0),
             devices: container.resources.all_requests(),
-            of_job: container.labels.contains_key(JOB_ID_LABEL),
+            of_job: container.labels.contains_key(hoist_proto::label::JOB),
             is_fenced: container.fence.is_some(),
+            is_returning: false,
             ports: host_ports(task).collect(),
             most_per_node: placement.max_replicas_per_node.unwrap_or(0),
             spread: placement.spread.clone(),

@@ -298,6 +298,12 @@ impl SchedulerSnapshot {
         Ok(placed)
     }
 
+    /// Like [`Self::place`], on the node where the task's predecessor ran. That node may be paused.
+    pub fn place_again(&mut self, task: &Task, node: &NodeId) -> Result<TaskPlacement, NoSuitableNode> {
+        let needs = TaskRequirements { is_returning: true, ..TaskRequirements::of(task) };
+        self.place_on(task, &needs, node)
+    }
+
     fn needs(&mut self, task: &Task) -> Arc<TaskRequirements> {
         match &self.read {
             Some((spec, needs)) if Arc::ptr_eq(spec, &task.spec) => needs.clone(),

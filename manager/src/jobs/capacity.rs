@@ -14,6 +14,7 @@ use super::{
     machines::{DeviceDemandSet, NodeDeviceTable},
     quotas::gpu_needs,
 };
+use crate::placement::awaited;
 
 /// Returns each node's total resources, and the part that is not used by anything other than jobs.
 pub(super) fn inventory<'a>(
@@ -25,6 +26,8 @@ pub(super) fn inventory<'a>(
 ) -> NodeInventory {
     let allocated: BTreeSet<&TaskId> =
         tables.open_replica_jobs().filter_map(|job| Some(&job.status.allocation.as_ref()?.task)).collect();
+    let stand_ins = awaited::placed(tables);
+
     let state = |(place, node): (usize, &Arc<Node>)| {
         let description = &node.description;
         let amount = ResourceAmount { nano_cpus: description.nano_cpus, memory: description.memory };
@@ -32,12 +35,21 @@ pub(super) fn inventory<'a>(
         let active = tables.active_tasks_on(&node.id);
         let others: Vec<_> = active.filter(|task| !is_of_job(tables, task) && !allocated.contains(&task.id)).collect();
         let mut taken = NodeCapacity::default();
-        for task in others.iter().filter(|task| !task.desired.is_final()) {
+        // A task that is being stopped counts too, as its successor may need its devices to be placed.
+        for task in &others {
             taken.amount = taken.amount.plus(&held(task));
         }
         for device in others.iter().filter(|task| holds_devices(task)).flat_map(|task| &task.devices) {
             machines.add(place, &device.kind, &device.name, device.parts, &mut taken);
         }
+
+        for task in stand_ins.iter().filter(|task| task.node.as_ref() == Some(&node.id)) {
+            taken.amount = taken.amount.plus(&held(task));
+            for device in &task.devices {
+                machines.add(place, &device.kind, &device.name, device.parts, &mut taken);
+            }
+        }
+
         for kind in &description.devices {
             for device in &kind.devices {
                 for held in &device.held {

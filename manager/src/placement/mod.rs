@@ -6,10 +6,12 @@
 //! - `generations` decides which copy of a volume counts, where the nodes know more than the records.
 //! - `moves` knows which volumes are being moved, and which leave a node that is drained.
 //! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
+//! - `awaited` keeps a service's resources for it between two of its tasks.
 //! - `overlap` finds out whether a task can start beside the one that it replaces.
 //! - `rebalance` chooses the tasks that should move to nodes that have fewer.
 
 mod affinity;
+pub(crate) mod awaited;
 pub(crate) mod checkpoints;
 pub(crate) mod data;
 pub(crate) mod generations;

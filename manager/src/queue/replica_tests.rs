@@ -7,7 +7,7 @@ use hoist_proto::spec::{AccountSpec, JobSpec, NodeState, PartitionSpec, QueueSpe
 use hoist_scheduler::holds_devices;
 
 use super::tests::{JobQueueFixture, caller, job};
-use crate::testing::exited;
+use crate::testing::{exited, next_successful_status};
 
 fn service(image: &str, replicas: u32) -> String {
     format!(
@@ -43,6 +43,60 @@ impl JobQueueFixture {
             tables.tasks().iter().filter(|task| task.spec.queue.is_some() && task.status.is_serving()).count()
         })
     }
+}
+
+#[tokio::test]
+async fn a_waiting_job_does_not_get_the_reservation_of_a_service_that_is_updated() {
+    for reserved in ["cpus: '64'", "devices: [{capabilities: [gpu], count: 1}]"] {
+        let lab = JobQueueFixture::new(1, 1).await;
+        let file = |image: &str, replicas: u32| {
+            format!(
+                "services: {{db: {{image: {image}, deploy: {{replicas: {replicas}, resources: {{reservations: {{{reserved}}}}}}}}}}}"
+            )
+        };
+        lab.up(&file("one", 1)).await;
+        let mut spec = job("waiting", 1);
+        spec.each.nano_cpus = 1_000_000_000;
+        lab.submit("ann", spec).await;
+
+        // The queue gets a turn after every step of the update.
+        lab.world.up(&file("two", 1)).await;
+        for _ in 0..10 {
+            crate::orchestrator::pass_over_all(&lab.world.store).await.unwrap();
+            lab.pass().await;
+            lab.world.settle().await;
+            lab.world.agent(|task| next_successful_status(task, lab.world.store.clock().now())).await;
+            lab.pass().await;
+        }
+        assert_eq!(lab.open(), ["1 waiting pending"], "{reserved}");
+        assert!(lab.world.describe().contains("should be running, is running"), "{}", lab.world.describe());
+
+        lab.up(&file("two", 0)).await;
+        assert_eq!(lab.open(), ["1 waiting running"], "{reserved}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_has_woken_up_and_waits_in_the_queue_takes_an_update() {
+    let lab = JobQueueFixture::new(1, 1).await;
+    let file = |image: &str| {
+        let sleeps = "x-hoist-route: 'llm.test:80', x-hoist-scale: {idle: 1m}";
+        format!("services: {{llm: {{image: {image}, gpus: [{{count: 1}}], x-hoist-queue: {{}}, {sleeps}}}}}")
+    };
+    lab.up(&file("one")).await;
+    let id = lab.control.service("demo_llm").unwrap().id.clone();
+    lab.control.set_asleep(&id, true).await.unwrap();
+    lab.submit("ann", job("long", 1)).await;
+    lab.run().await;
+
+    lab.control.set_asleep(&id, false).await.unwrap();
+    lab.world.clock.advance(Duration::from_secs(1));
+    lab.run().await;
+    lab.up(&file("two")).await;
+
+    let mut wanted = lab.control.tasks_of(&id);
+    wanted.retain(|task| task.desired <= TaskState::Running);
+    assert_eq!(wanted.iter().map(|task| &task.spec.container.image).collect::<Vec<_>>(), ["two"]);
 }
 
 #[tokio::test]

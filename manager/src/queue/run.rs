@@ -92,6 +92,13 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                         _ => true,
                     }) || event.of::<Node>().is_some()
                         || event.of::<ClusterVolume>().is_some()
+                        || event.of::<Service>().is_some_and(|(before, after)| match (before, after) {
+                            // It may no longer keep resources for its next tasks.
+                            (Some(before), Some(after)) => {
+                                !after.spec.labels.contains_key(JOB) && before.spec != after.spec
+                            }
+                            _ => false,
+                        })
                         || event.of::<Task>().is_some_and(|(before, after)| {
                             task_matters(before.map(|task| &**task), after.map(|task| &**task))
                         })

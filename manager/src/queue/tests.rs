@@ -81,13 +81,17 @@ impl JobQueueFixture {
         self.control.submit(caller(user), request).await.unwrap().number
     }
 
+    /// Runs the queue alone, once.
+    pub(super) async fn pass(&self) {
+        let mut sweep = SweepTimer::new("test");
+        super::pass(&self.world.store, &self.uses, &mut sweep, &mut JobExpiry::default()).await.unwrap();
+    }
+
     /// Runs all loops until nothing changes any more.
     pub(super) async fn run(&self) {
         for _ in 0..50 {
             let before = self.world.store.index();
-            super::pass(&self.world.store, &self.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default())
-                .await
-                .unwrap();
+            self.pass().await;
             self.world.run().await;
             if self.world.store.index() == before {
                 return;
