@@ -363,6 +363,15 @@ pub(super) fn changed(
     service.spec_hash = spec_hash(&spec);
     service.spec = spec;
 
+    // The queue would not know of new tasks, and the old ones hold the job's output.
+    let changes_tasks = service.spec_hash != there.spec_hash || service.spec.mode != there.spec.mode;
+    if changes_tasks && there.spec.labels.contains_key(hoist_proto::label::JOB) {
+        return Err(ControlError::Refused(format!(
+            "cannot change the tasks of service {}: it belongs to a job; use \"hoist job requeue\" to run the job again",
+            there.spec.name
+        )));
+    }
+
     // A change that replaces no task, such as scaling, must neither end the watch over a release nor become what it is rolled
     // back to.
     let state = there.update.as_ref().map(|update| update.state);

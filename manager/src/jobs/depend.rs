@@ -26,8 +26,6 @@ struct CombinedJobState {
     over: bool,
     well: bool,
     ill: bool,
-    /// Whether none of the jobs is pending.
-    started: bool,
 }
 
 impl CombinedJobState {
@@ -36,17 +34,11 @@ impl CombinedJobState {
             over: state.is_final(),
             well: state == JobState::Completed,
             ill: state.is_final() && state != JobState::Completed,
-            started: state != JobState::Pending,
         }
     }
 
     fn and(self, other: Self) -> Self {
-        Self {
-            over: self.over && other.over,
-            well: self.well && other.well,
-            ill: self.ill || other.ill,
-            started: self.started && other.started,
-        }
+        Self { over: self.over && other.over, well: self.well && other.well, ill: self.ill || other.ill }
     }
 }
 
@@ -137,6 +129,13 @@ impl<'a> JobStateIndex<'a> {
         }
     }
 
+    fn have_all_started(&self, number: u64) -> bool {
+        let waiting = self.jobs.waiting().filter(|run| run.first.number == number);
+        let mut jobs =
+            waiting.flat_map(|run| self.jobs.starting_at(JobLabel::of(run.first)).take(run.count() as usize));
+        jobs.all(|job| has_started(job))
+    }
+
     fn one(&self, job: &Job, needed: &JobDependency, now: Timestamp) -> DependencyStatus {
         let number = needed.job;
         let own = job.array.map(|array| array.index).filter(|_| needed.when == JobCondition::Same);
@@ -153,7 +152,9 @@ impl<'a> JobStateIndex<'a> {
             JobCondition::Success | JobCondition::Same => (known.over && known.well, known.over, "success"),
             JobCondition::Failure => (known.over && known.ill, known.over, "failure"),
             JobCondition::End => (known.over, known.over, "end"),
-            JobCondition::Start => (known.started, known.started, "start"),
+            JobCondition::Start => {
+                (one.map_or_else(|| self.have_all_started(number), |one| has_started(one)), false, "start")
+            }
         };
         match (met, over) {
             (false, true) => DependencyStatus::Never(number),
@@ -162,11 +163,11 @@ impl<'a> JobStateIndex<'a> {
                 DependencyStatus::Waits(format!("waiting for the {how} of job {number}{index}"), None)
             }
             (true, _) => {
-                let last_start = || match one {
-                    Some(one) => one.status.started,
-                    None => self.jobs.with_number(number).filter_map(|job| job.status.started).max(),
+                let started = || match one {
+                    Some(one) => last_start(one),
+                    None => self.jobs.with_number(number).filter_map(|job| last_start(job)).max(),
                 };
-                let delay = needed.delay.and_then(|delay| Some((delay, last_start()?)));
+                let delay = needed.delay.and_then(|delay| Some((delay, started()?)));
                 let until = delay.and_then(|(delay, start)| start.checked_add(delay).ok()).filter(|until| *until > now);
                 until.map_or(DependencyStatus::Met, |until| {
                     DependencyStatus::Waits(
@@ -177,6 +178,15 @@ impl<'a> JobStateIndex<'a> {
             }
         }
     }
+}
+
+/// A job that waits again has started too. Otherwise a job that preempts it would have to wait for it, and so on forever.
+fn has_started(job: &Job) -> bool {
+    job.status.state != JobState::Pending || job.status.attempts > 0
+}
+
+fn last_start(job: &Job) -> Option<Timestamp> {
+    job.status.started.or_else(|| Some(job.status.earlier.last()?.started))
 }
 
 /// Returns the jobs whose containers may be running, which includes some that have ended.

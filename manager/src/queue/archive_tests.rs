@@ -138,6 +138,18 @@ async fn the_service_of_an_archived_job_can_be_updated_and_removed() {
 }
 
 #[tokio::test]
+async fn the_tasks_of_a_job_cannot_be_changed_through_its_service() {
+    let lab = lab_with_archived_job().await;
+    let Service { id, meta, mut spec, .. } = Service::clone(&lab.control.service("job-1").unwrap());
+    spec.task.force_update += 1;
+
+    let change = ServiceChange::To(Box::new(spec));
+    let error = lab.control.update_service(&id, meta.version, change, RegistryAuthFrom::Spec).await.unwrap_err();
+
+    assert!(error.to_string().contains("it belongs to a job"), "{error}");
+}
+
+#[tokio::test]
 async fn nothing_is_archived_that_an_older_manager_or_node_has_to_know() {
     let lab = lab_with_finished_job().await;
     let store = &lab.world.store;

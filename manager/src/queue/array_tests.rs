@@ -86,7 +86,13 @@ impl RandomQueue {
         spec.deadline = (self.below(6) == 0).then(|| self.lab.world.clock.now() + 10 * MINUTE);
 
         if let Some(other) = self.pick_job(|_| true).filter(|_| self.below(2) == 0) {
-            let when = self.pick(&[JobCondition::Same, JobCondition::Same, JobCondition::Success, JobCondition::End]);
+            let when = self.pick(&[
+                JobCondition::Same,
+                JobCondition::Same,
+                JobCondition::Success,
+                JobCondition::End,
+                JobCondition::Start,
+            ]);
             let delay = self.pick(&[None, None, Some(2 * MINUTE)]);
             spec.depends.push(JobDependency { job: other.number, index: None, when, delay });
         }

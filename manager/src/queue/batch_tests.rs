@@ -17,6 +17,21 @@ fn on(job: u64, when: JobCondition) -> JobDependency {
 }
 
 #[tokio::test]
+async fn a_job_can_preempt_the_job_whose_start_it_has_waited_for() {
+    let lab = JobQueueFixture::new(1, 1).await;
+    let partition = hoist_proto::spec::PartitionSpec { name: "main".into(), preempt: true, ..Default::default() };
+    let rules = hoist_proto::spec::QueueSpec { partitions: vec![partition], ..Default::default() };
+    lab.control.set_queue_spec(caller("root"), rules).await.unwrap();
+    lab.submit("ann", job("low", 1)).await;
+    lab.run().await;
+
+    lab.submit("bob", JobSpec { priority: 10, depends: vec![on(1, JobCondition::Start)], ..job("high", 1) }).await;
+    lab.run().await;
+    assert_eq!(lab.get("2").status.state.to_string(), "running", "{}", lab.text());
+    assert_eq!(lab.get("1").status.attempts, 1);
+}
+
+#[tokio::test]
 async fn jobs_wait_for_start_any_of_and_singleton_dependencies() {
     let lab = JobQueueFixture::new(1, 1).await;
     lab.submit("ann", job("first", 1)).await;

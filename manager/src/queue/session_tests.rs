@@ -88,8 +88,9 @@ async fn a_stopped_session_can_leave_a_project_that_no_longer_admits_its_owner()
     let refusal = lab.control.start_session(&ann, "dev").await.unwrap_err();
     assert!(refusal.to_string().contains("hoist job update --project '' dev"), "{refusal}");
 
-    let change = JobChange { project: Some(String::new()), ..JobChange::default() };
+    let change = JobChange { project: Some(String::new()), partition: Some("default".into()), ..JobChange::default() };
     lab.control.update_jobs(ann.clone(), "dev", change).await.unwrap();
     lab.control.start_session(&ann, "dev").await.unwrap();
     assert_eq!(lab.get("1").spec.project, None);
+    assert_eq!(lab.get("1").spec.partition.as_deref(), Some("default"));
 }

@@ -65,14 +65,14 @@ fn throttle_array(tx: &mut Tx<'_>, member: &Job, at_once: u32) -> Result<(), Con
 /// Skips the jobs of an array that can no longer be changed; fails if none is left.
 fn changeable(mut jobs: Vec<Arc<Job>>, change: &JobChange) -> Result<Vec<Arc<Job>>, ControlError> {
     let time_alone = JobChange { time_limit: None, time_shift: None, ..change.clone() } == JobChange::default();
-    let project_alone = JobChange { project: None, ..change.clone() } == JobChange::default();
+    let is_move = JobChange { project: None, partition: None, ..change.clone() } == JobChange::default();
     let first = jobs.first().cloned();
 
     jobs.retain(|job| match job.status.state {
         JobState::Pending => true,
         JobState::Running => time_alone,
-        // A stopped session must not be lost with its project.
-        _ => project_alone && job.spec.session.is_some(),
+        // A stopped session must not be lost with its project or its partition.
+        _ => is_move && job.spec.session.is_some(),
     });
 
     let Some(job) = first.filter(|_| jobs.is_empty()) else { return Ok(jobs) };

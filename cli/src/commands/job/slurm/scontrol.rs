@@ -230,7 +230,11 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
     let files = |flag: &str| {
         let words = job.spec.container.command.as_deref().unwrap_or_default();
         let pair = words.windows(2).take_while(|pair| pair[0] != "--").find(|pair| pair[0] == flag);
-        pair.map(|pair| pair[1].replace("%j", &job.slurm_id()).replace("%A", &job.number.to_string()))
+        let name = pair?[1].replace("%j", &job.slurm_id()).replace("%A", &job.number.to_string());
+        Some(match job.array {
+            Some(array) => name.replace("%a", &array.index.to_string()),
+            None => name,
+        })
     };
     let mut first = vec![("JobId", job.slurm_id()), ("JobName", job.spec.name.clone())];
     if let Some(array) = job.array {
