@@ -62,6 +62,7 @@ pub use hoist::deleted_volumes::sweep_deleted_volumes;
 pub use hoist::distribution::{fetch_on, with_address};
 pub use hoist::image_copies::{keep_on, relay_on};
 pub use hoist::input_meter::InputMeters;
+pub use hoist::moved_projects::find_moved_writer;
 pub use hoist::node_call::call_node;
 pub use hoist::node_reports::{condition_of, cpu_of, read_from_node};
 pub use hoist::node_sessions::copy_session_files;

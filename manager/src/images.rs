@@ -140,6 +140,12 @@ pub trait ImageSource: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Describes a container of this node that writes to one of these mounts under the path that it had before a rename.
+    fn find_moved_writer(&self, mounts: Vec<Mount>) -> Pin<Box<dyn Future<Output = Option<String>> + Send + '_>> {
+        let _ = mounts;
+        Box::pin(std::future::ready(None))
+    }
+
     /// On a single machine, gives up those paths among the mounts of an `up` that a user has deleted. Returns the notices.
     fn accept_deleted_paths<'a>(
         &'a self,

@@ -299,6 +299,10 @@ impl ImageSource for LocalImages {
         })
     }
 
+    fn find_moved_writer(&self, mounts: Vec<Mount>) -> Pin<Box<dyn Future<Output = Option<String>> + Send + '_>> {
+        Box::pin(async move { hoist_api::find_moved_writer(self.api.get()?, mounts).await })
+    }
+
     fn find_missing_data<'a>(
         &'a self,
         node: &'a NodeId,

@@ -54,3 +54,25 @@ services:
     assert!(wait_until(|| get("ann:a") == "one\n200"));
     assert!(get("bob:b").ends_with("401"));
 }
+
+#[test]
+fn rollback_restores_a_renamed_service_with_its_secret() {
+    let shop = ShopLab::new(1, 0);
+    let write = |service: &str| {
+        let settings = "image: busybox, init: true, command: sleep 1000, volumes: ['data:/data'], secrets: [key]";
+        let rest = "volumes: {data: {}}\nsecrets: {key: {file: key}}";
+        shop.write("compose.yaml", &format!("services: {{{service}: {{{settings}}}}}\n{rest}"));
+    };
+    shop.write("key", "sesame");
+    write("app");
+    shop.m1("up -d --wait").ok();
+    write("wiki");
+    shop.m1("up -d --wait --remove-orphans").ok();
+
+    shop.m1("compose rollback 1").ok();
+    assert_eq!(shop.m1("compose exec -T app cat /run/secrets/key").ok(), "sesame");
+
+    assert!(shop.m1("down 2>&1").ok().contains("not in the compose file, and stay: app"));
+    shop.shell("m1", "hoist service rm shop_app; hoist down").ok();
+    assert!(wait_until(|| shop.m1("secret ls -q").ok().is_empty()));
+}

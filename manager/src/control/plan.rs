@@ -338,7 +338,13 @@ impl PlanWrites {
         self.secrets.into_iter().try_for_each(|secret| tx.put(secret))?;
         self.configs.into_iter().try_for_each(|config| tx.put(config))?;
         tasks::follow_new_dependencies(tx, &self.services)?;
-        self.services.into_iter().try_for_each(|service| tx.put(service))?;
+        for mut service in self.services {
+            let stored = tx.services().get(&service.id).and_then(|there| there.update.as_ref());
+            if let Some(update) = service.update.as_mut().filter(|update| Some(&**update) != stored) {
+                update.started = tx.now();
+            }
+            tx.put(service)?;
+        }
         for task in &self.end {
             tx.modify::<Task>(task, |task| task.desired = TaskState::Shutdown)?;
         }

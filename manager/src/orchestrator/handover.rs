@@ -111,7 +111,8 @@ pub(super) fn is_waking(service: &Service, task: &Task) -> bool {
         && task.desired == TaskState::Running
         && status.error.is_none()
         && status.restart_count == 0
-        && service.update.as_ref().is_some_and(|update| task.meta.created > update.started)
+        && !tasks::is_queued(task)
+        && service.update.as_ref().is_some_and(|update| task.meta.created >= update.started)
         && is_earlier_release()
 }
 

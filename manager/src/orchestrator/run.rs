@@ -11,8 +11,8 @@ use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId, VolumeId},
     label::PROJECT,
     spec::{
-        ClusterClaim, ClusterNetwork, ClusterVolume, FileContent, Node, Service, ServiceLifecycle, ServiceMode, Task,
-        TaskSpec, TaskState, UpdateConfig, UpdateOrder, UpdateState,
+        ClusterClaim, ClusterNetwork, ClusterVolume, FileContent, Node, Revision, Service, ServiceLifecycle,
+        ServiceMode, Task, TaskSpec, TaskState, UpdateConfig, UpdateOrder, UpdateState,
     },
 };
 use hoist_store::{Commit, RecordIndex, Store, StoreError, Tables, WatchWakeup};
@@ -114,6 +114,8 @@ impl DirtyServices {
                 self.unused = true;
             } else if let Some((before, _)) = event.of::<ClusterClaim>() {
                 self.unused |= before.is_some();
+            } else if let Some((_, after)) = event.of::<Revision>() {
+                self.unused |= after.is_none();
             }
         }
     }
@@ -375,6 +377,8 @@ pub(crate) fn unused(tables: &Tables) -> Vec<ReconcileStep> {
         labels.get(PROJECT).is_some_and(|project| {
             tables.services().by(RecordIndex::Project, project).next().is_none()
                 && tables.tasks().by(RecordIndex::Project, project).next().is_none()
+                // An `up` that replaces all services removes the old ones first, and can still be rolled back.
+                && tables.revisions_of(project).is_empty()
         })
     };
     // Other projects and services may use a project's files.

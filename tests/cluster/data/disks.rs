@@ -187,3 +187,35 @@ fn a_deleted_directory_is_given_up_only_once_a_pull_has_brought_a_new_image() {
     assert!(shop.m1("up -d --pull always 2>&1").ok().contains("starts without its data"));
     assert!(wait_until(|| rows.exists()));
 }
+
+#[test]
+fn a_project_whose_directory_was_renamed_gets_no_second_writer() {
+    let shop = one_machine();
+    let shell = |script: &str| shop.shell("m1", &format!("unset COMPOSE_PROJECT_NAME; {script}"));
+    let file = "services: {db: {image: busybox, init: true, command: sleep 1000, volumes: ['./rows:/data']}}";
+    shell(&format!("mkdir -p blog/rows; echo \"{file}\" >blog/compose.yaml; cd blog; hoist up -d")).ok();
+
+    // The same path in two projects is the user's choice.
+    shell("cd blog; hoist compose -p other up -d; hoist compose -p other down").ok();
+
+    let refused = shell("mv blog myblog; cd myblog; hoist up -d").fails(1);
+    assert!(refused.contains("hoist compose -p blog down"), "{refused}");
+    assert_eq!(shop.m1("ps --format {{.Names}}").ok(), "blog-db-1\n");
+
+    shell("hoist compose -p blog down; cd myblog; hoist up -d").ok();
+}
+
+#[test]
+fn a_service_returns_to_its_data_on_a_paused_node() {
+    let shop = ShopLab::new(1, 1);
+    shop.up(&format!("x-hoist-backup: {{to: offsite, mode: stop}}\n{DATABASE_YAML}")).ok();
+    let rows = shop.rows();
+    let container = || shop.at("w1", "inspect -f '{{.State.Running}} {{.State.StartedAt}}' shop-db-1").stdout;
+    let before = container();
+
+    shop.shell("m1", "hoist backup target add offsite $PWD/offsite; hoist node update --availability pause w1").ok();
+    shop.m1("backup run shop").ok();
+
+    assert!(wait_until(|| container() != before && container().starts_with("true")));
+    assert!(shop.rows().starts_with(&rows));
+}

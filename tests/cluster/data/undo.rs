@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use crate::support::{shop::ShopLab, wait_until};
+use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
 
 const UPDATE_STATE: &str = "service inspect -f '{{.UpdateStatus.State}}' shop_db";
 
@@ -143,4 +143,19 @@ volumes: {data: {}}
     shop.up(&file.replace("busybox", "second").replace("replicas: 1", "replicas: 2")).fails(1);
     shop.wait_for("m1", "ps --format {{.Image}}", "second");
     assert!(wait_until(|| shop.shell("m1", "curl -sf -m 2 http://10.213.0.1:8080/passwd").code == 0));
+}
+
+#[test]
+fn a_new_image_under_the_same_name_is_undone_on_one_machine() {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    let check = "healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 2}";
+    let file = MIGRATING_YAML.lines().filter(|line| !line.contains("deploy:")).collect::<Vec<_>>().join("\n");
+    let file = file.replace("    init:", &format!("    {check}\n    init:"));
+    shop.up(&file).ok();
+    shop.rows();
+
+    shop.m1("import -c 'ENV RELEASE=broken' root.tar busybox").ok();
+    assert!(shop.up(&file).fails(1).contains("rolled back"));
+
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
 }

@@ -86,6 +86,20 @@ fn a_replica_with_data_stops_last_and_its_stream_holds_up_no_request() {
 }
 
 #[test]
+fn a_service_starts_again_after_its_migration_was_rolled_back() {
+    let shop = ShopLab::new(1, 0);
+    let steps = |program: &str| format!("pre_start: [{{command: [{program}]}}, {{command: [/bin/true]}}]");
+    shop.up(&web("one", "", &[&steps("/bin/true")])).ok();
+    assert_rolled_back(&shop.up(&web("two", "", &[&steps("/bin/false")])), "exit 1");
+
+    for services in ["", "web"] {
+        shop.m1(&format!("compose stop {services}")).ok();
+        shop.m1(&format!("compose start {services}")).ok();
+        assert_serves(&shop, "one");
+    }
+}
+
+#[test]
 fn restarts_and_scaling_down_finish_their_requests() {
     let shop = ShopLab::new(1, 1);
     let file = |version: u32| {

@@ -66,10 +66,10 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
         ("firewall", &["files", "mac", "model", "netlink", "subnet", "uplink"]),
         ("dns", &["error", "files", "firewall", "model", "netns", "options", "store"]),
         ("interfaces", &["firewall", "netlink"]),
-        ("lab", &["firewall", "mac", "netlink", "netns", "subnet"]),
         ("namespaces", &["netns", "uplink"]),
         ("ports", &["error", "ipam", "namespaces", "port_range"]),
         ("sandbox", &["dns", "ident", "netlink", "netns"]),
+        ("lab", &["firewall", "mac", "netlink", "netns", "sandbox", "subnet"]),
         (
             "core",
             &[
@@ -102,7 +102,6 @@ const NETWORK_MODULES: ModuleRules = ModuleRules {
                 "dns",
                 "echo",
                 "error",
-                "files",
                 "firewall",
                 "key",
                 "model",
@@ -223,7 +222,7 @@ const ENGINE_MODULES: ModuleRules = ModuleRules {
                 "cluster_networks",
             ],
         ),
-        ("job_files", &["engine", "error", "files", "lifecycle", "spec"]),
+        ("job_files", &["engine", "error", "files", "lifecycle"]),
         ("job_signals", &["engine", "error", "exec", "model", "record"]),
         ("logs", &["container", "engine", "error", "inner", "io", "log_store", "model", "streams"]),
         ("query", &["container", "engine", "error", "inner", "lifecycle", "model", "observe", "record"]),

@@ -34,7 +34,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
         ("orchestrator", &["claims", "hash", "marks", "networks", "placement", "retry", "routes", "sweep", "tasks"]),
-        ("queue", &["device_use", "images", "jobs", "marks", "retry", "sweep", "tasks"]),
+        ("queue", &["device_use", "images", "jobs", "retry", "sweep", "tasks"]),
         ("scheduler", &["claims", "placement", "retry", "sweep", "tasks"]),
         // Several managers.
         ("chronicle", &["marks", "revisions", "tasks"]),

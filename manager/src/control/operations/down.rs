@@ -108,6 +108,10 @@ impl ControlApi {
             going.unfinished.extend(kept);
         }
 
+        if let Some(message) = self.inner.store.view(|tables| orphan_warning(tables, name, &options)) {
+            let _ = events.send(ProjectEvent::Warning { message }).await;
+        }
+
         // A confined user only removes the project's own images.
         let confinement = self.confinement(name)?;
         for image in &going.images {
@@ -207,7 +211,7 @@ pub(super) fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Optio
     let mut staying = tx.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
     let user = &staying.find(|service| uses(&service.spec.task))?.spec;
 
-    Some(match user.labels.get("hoist.job.number") {
+    Some(match user.labels.get(hoist_proto::label::JOB_NUMBER) {
         Some(number) => format!("until \"hoist job rm {number}\", the container of that job"),
         None => format!("service {}", user.name),
     })
@@ -225,6 +229,21 @@ fn name_in_file(service: &Service) -> String {
 
 fn is_orphan(service: &Service, options: &DownOptions) -> bool {
     options.known.as_ref().is_some_and(|known| !known.contains(&name_in_file(service)))
+}
+
+/// Names the services that keep running after a whole project's `down`, such as one that a rollback has brought back.
+fn orphan_warning(tables: &Tables, project: &str, options: &DownOptions) -> Option<String> {
+    let services = tables.services().by(RecordIndex::Project, project);
+    let running = services.filter(|service| service.spec.lifecycle == ServiceLifecycle::Running);
+    let orphans: Vec<&str> =
+        running.filter(|service| is_orphan(service, options)).map(|service| short_name(service)).collect();
+
+    (options.services.is_empty() && !orphans.is_empty()).then(|| {
+        format!(
+            "these services are not in the compose file, and stay: {}; --remove-orphans removes them",
+            orphans.join(", ")
+        )
+    })
 }
 
 /// Marks the project's services and networks for removal, in one transaction.
@@ -258,6 +277,8 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         // Volumes left by an earlier `down` still count as a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && has_volumes) => Vec::new(),
         Err(ControlError::NoSuchProject(_)) if !routes::held::of_project(tx, project).is_empty() => Vec::new(),
+        // The history keeps the project's secrets.
+        Err(ControlError::NoSuchProject(_)) if !tx.revisions_of(project).is_empty() => Vec::new(),
         other => other?,
     };
     let stays = |service: &Arc<Service>| {

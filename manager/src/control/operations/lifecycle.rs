@@ -49,14 +49,25 @@ pub(super) fn chosen(
         .collect())
 }
 
-/// Whether this is a `pre_start` step that has succeeded. It does not run again when its service is stopped and
-/// started.
-fn is_prepared(tables: &Tables, service: &Service) -> bool {
-    pre_start::owner(service).is_some()
-        && tables
-            .tasks_of(&service.id)
-            .filter(|task| task.desired <= TaskState::Running)
-            .all(|task| task.status.state == TaskState::Complete && task.spec_hash == service.spec_hash)
+/// Whether this is a `pre_start` step that does not run again when its service is stopped and started: it has succeeded, or
+/// it belongs to a release that was rolled back.
+fn is_settled_step(tables: &Tables, step: &Service) -> bool {
+    if pre_start::owner(step).is_none() {
+        return false;
+    }
+    let wanted: Vec<_> = tables.tasks_of(&step.id).filter(|task| task.desired <= TaskState::Running).collect();
+
+    let has_succeeded = |task: &Task| task.status.state == TaskState::Complete && task.spec_hash == step.spec_hash;
+    let is_withdrawn = |task: &Task| task.status.state != TaskState::Running && is_step_of_rolled_back(tables, step);
+    !wanted.is_empty() && wanted.iter().all(|task| has_succeeded(task) || is_withdrawn(task))
+}
+
+fn is_step_of_rolled_back(tables: &Tables, step: &Service) -> bool {
+    let Some((origin, owner)) = step.spec.compose.as_ref().zip(pre_start::owner(step)) else { return false };
+    let is_owner = |other: &Service| other.spec.compose.as_ref().is_some_and(|other| other.service == *owner);
+
+    let mut project = tables.services().by(RecordIndex::Project, &origin.project);
+    project.any(|other| is_owner(other) && crate::tasks::release::is_rolled_back(other))
 }
 
 impl ControlApi {
@@ -98,7 +109,7 @@ impl ControlApi {
             .store
             .update(|tx| {
                 let mut services = chosen(tx, name, &options.services, &options.inactive)?;
-                services.retain(|service| !is_prepared(tx, service));
+                services.retain(|service| !is_settled_step(tx, service));
                 file_dependencies::apply_to_end(tx, &services, &options.dependencies)?;
                 for service in &services {
                     give_up_unproven_release(tx, &service.id)?;
@@ -135,7 +146,7 @@ impl ControlApi {
                 if !options.no_deps {
                     add_dependencies(tx, &mut services);
                 }
-                services.retain(|service| !is_prepared(tx, service));
+                services.retain(|service| !is_settled_step(tx, service));
                 for service in &services {
                     start(tx, service)?;
                     if options.no_deps && waits_for_others(tx, service, &services) {

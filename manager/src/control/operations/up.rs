@@ -38,6 +38,23 @@ impl ControlApi {
         Ok(planned.await??.plan)
     }
 
+    /// Refuses to start a project beside the containers that it had before its directory was renamed.
+    async fn check_moved_directory(&self, name: &str, prepared: &PreparedUpRequest) -> Result<(), ControlError> {
+        let runs = |tables: &hoist_store::Tables| {
+            tables.tasks().by(RecordIndex::Project, name).any(|task| task.status.state == TaskState::Running)
+        };
+        if prepared.options.no_start || self.inner.store.view(runs) {
+            return Ok(());
+        }
+
+        let containers = prepared.desired.services.iter().map(|service| &service.spec.task.container);
+        let mounts = containers.flat_map(|container| &container.mounts).cloned().collect();
+        match self.inner.images.find_moved_writer(mounts).await {
+            Some(writer) => Err(ControlError::Precondition(format!("nothing was started, because {writer}"))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the mounts of the services of which `up` would start a container, or finds one that does not run.
     fn planned_mounts(&self, prepared: &PreparedUpRequest, plan: &Plan) -> Vec<Mount> {
         let steps = &plan.steps;
@@ -83,6 +100,7 @@ impl ControlApi {
         };
         let mut prepared = self.prepare(name, request).await?;
         self.unless_interrupted(events, self.fetch(&mut prepared, events)).await?;
+        self.check_moved_directory(name, &prepared).await?;
         if self.inner.store.view(|tables| tables.claims().by(RecordIndex::Project, name).next().is_some()) {
             let preview = self.preview(&prepared)?;
             let mounts = self.planned_mounts(&prepared, &preview.plan);

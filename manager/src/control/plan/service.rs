@@ -306,12 +306,13 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
         spec.lifecycle = ServiceLifecycle::Created;
     }
     if changed {
+        note_new_image(planner, &mut spec, &tasks);
         if there.previous.is_none() || is_worth_returning_to(planner, &there) {
             service.previous = Some(Box::new(with_exact_image(&there.spec, &tasks)));
         }
         service.update = replaces_all.then(|| UpdateStatus {
             state: UpdateState::Updating,
-            // The write happens slightly later, and its timestamp is the one that counts.
+            // The write replaces this by its own time.
             started: there.meta.updated,
             completed: None,
             message: replacement.cause.clone().unwrap_or_default(),
@@ -364,6 +365,17 @@ fn with_exact_image(spec: &ServiceSpec, tasks: &BTreeMap<u32, &Task>) -> Service
         .find_map(|task| Some(TaskImage { id: task.status.image_id.as_ref()?.to_string(), node: task.node.clone()? }));
     spec.task.image = spec.task.image.or(running);
     spec
+}
+
+/// Gives a definition with `undo_data` the id of its image, by which a build under the same name is known as a new image.
+fn note_new_image(planner: &ProjectPlanner<'_>, spec: &mut ServiceSpec, tasks: &BTreeMap<u32, &Task>) {
+    if spec.task.image.is_some() || !spec.follow.as_ref().is_some_and(|policy| policy.undoes_data) {
+        return;
+    }
+
+    let id = planner.known.images.get(&spec.task.container.image).cloned();
+    let node = tasks.values().find_map(|task| task.node.clone());
+    spec.task.image = id.zip(node).map(|(id, node)| TaskImage { id, node });
 }
 
 pub(super) fn slots(mode: ServiceMode) -> u32 {
