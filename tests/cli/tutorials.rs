@@ -14,7 +14,7 @@ use crate::support::{
     HOIST, TestHost, busybox_tar,
     dockerd::Dockerd,
     machines::{ADMIN, TestMachines},
-    run,
+    postgres, run,
     site::TestSite,
     wait_until,
 };
@@ -78,6 +78,21 @@ fn the_tutorial_of_the_gpu_lab_works() {
         &format!("$ hoist -c lab import /home/busybox.tar busybox\n{first_job}"),
         1,
     ));
+}
+
+#[test]
+fn the_production_example_works() {
+    let host = TestHost::new();
+    run(Command::new("cp").arg("-r").arg(Path::new(ROOT).join("examples/production")).arg(host.path().join("work")))
+        .ok();
+
+    // The test has no registry.
+    let arguments = postgres::import_arguments(host.path(), "postgres:15-alpine");
+    let quoted: Vec<String> = arguments.iter().map(|argument| format!("'{argument}'")).collect();
+    let import = format!("$ for node in m1 m2 m3; do hoist -c lab-$node {}; done", quoted.join(" "));
+
+    let page = read("examples/production/README.md");
+    follow(&host, &page.replacen("$ admin() {", &format!("{import}\n$ admin() {{"), 1));
 }
 
 #[test]

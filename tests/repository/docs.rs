@@ -42,8 +42,15 @@ fn every_page_is_in_the_index() {
 
 #[test]
 fn relative_links_lead_to_files_and_headings() {
-    let others =
-        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs/README.md"].map(|name| root().join(name));
+    let others = [
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "docs/README.md",
+        "examples/production/README.md",
+    ]
+    .map(|name| root().join(name));
     let mut broken = Vec::new();
     for page in pages().into_iter().chain(others) {
         let text = read(&page);
