@@ -17,11 +17,36 @@ fn every_example_is_a_valid_file() {
             continue;
         }
         let mut command = std::process::Command::new(support::HOIST);
-        let done = support::run(command.args(["compose", "-f", &file(&name), "config", "-q"]).env("TOKEN", "x"));
+        let done = support::run(
+            command.args(["compose", "-f", &file(&name), "config", "-q"]).envs([("TOKEN", "x"), ("DB_PASSWORD", "x")]),
+        );
         assert_eq!(done.ok(), "", "{name}");
         seen += 1;
     }
     assert!(seen >= 3);
+}
+
+#[test]
+fn the_compose_file_of_the_readme_runs() {
+    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
+    let file = readme.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+
+    let mut host = TestHost::new();
+    let settings = host.write("daemon.json", r#"{"devices": {"lab.example/gpu": {"nodes": ["/dev/full"]}}}"#);
+    host.restart_with(&["--config-file", &settings.display().to_string()]);
+    host.busybox();
+    host.write(
+        "app/Dockerfile",
+        "FROM busybox\nSTOPSIGNAL KILL\nCMD echo row >/data/index.html; httpd -f -p 8000 -h /data\n",
+    );
+    let file = host.write("app/compose.yaml", file).display().to_string();
+
+    host.hoist(&["backup", "target", "add", "offsite", &host.path().join("offsite").display().to_string()]).ok();
+    host.hoist(&["up", "-d", "--wait", "-f", &file]).ok();
+
+    assert!(host.hoist(&["route", "ls"]).ok().contains("app.example.com"));
+    assert!(host.hoist(&["gpu", "ls"]).ok().contains("app"));
+    host.hoist(&["backup", "run", "app"]).ok();
 }
 
 #[test]
