@@ -10,7 +10,7 @@ use hoist_proto::{
         Service, ServiceLifecycle, TaskSpec,
     },
 };
-use hoist_store::{RecordIndex, Tx};
+use hoist_store::{RecordIndex, Tables, Tx};
 use tokio::sync::mpsc;
 
 use super::{down_volumes, lifecycle::chosen};
