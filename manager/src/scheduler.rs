@@ -17,7 +17,7 @@ use crate::{
     placement::{AffinityResolver, NodeAffinity, awaited, checkpoints, data, volumes},
     sweep::SweepTimer,
     tasks::{
-        PredecessorState, awaits_queue, dismiss_predecessor, is_lost, node_with_unknown_twin, predecessor,
+        PredecessorState, awaits_queue, depends_on, dismiss_predecessor, is_lost, node_with_unknown_twin, predecessor,
         unreachable_hint,
     },
 };
@@ -88,6 +88,7 @@ impl SchedulerLoopState {
                 roomier |= before.spec.labels != after.spec.labels;
                 // Or it may no longer keep resources for its next tasks.
                 roomier |= before.spec.lifecycle != after.spec.lifecycle || before.spec.mode != after.spec.mode;
+                roomier |= before.spec.task.container.resources != after.spec.task.container.resources;
             }
         }
         if roomier {
@@ -177,8 +178,15 @@ async fn place_fresh(store: &Store, memory: &mut SchedulerLoopState, sweep: &mut
 /// Places first the tasks that return to their data, and keeps the others from the resources of those that cannot yet.
 fn place_all(tx: &mut Tx<'_>, memory: &mut SchedulerLoopState, pending: Vec<Arc<Task>>) -> Result<(), StoreError> {
     let mut stand_ins = awaited::with_data(tx);
-    let is_awaited =
-        |task: &Arc<Task>| stand_ins.iter().any(|other| other.service == task.service && other.slot == task.slot);
+    let slots: BTreeSet<_> = stand_ins.iter().map(|task| (task.service.clone(), task.slot)).collect();
+    let ids: BTreeSet<_> = stand_ins.iter().map(|task| &task.service).collect();
+    let services: Vec<_> = ids.into_iter().filter_map(|id| tx.services().get(id)).collect();
+
+    // A migration may need the resources of the service that waits for it.
+    let is_awaited = |task: &Arc<Task>| {
+        slots.contains(&(task.service.clone(), task.slot))
+            || services.iter().any(|service| depends_on(tx, service, &task.service_name))
+    };
     let (returning, others): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_awaited);
 
     let mut homes = AffinityResolver::default();
@@ -189,7 +197,7 @@ fn place_all(tx: &mut Tx<'_>, memory: &mut SchedulerLoopState, pending: Vec<Arc<
         stand_ins = awaited::with_data(tx);
     }
 
-    stand_ins.retain(|task| memory.snapshot.place(task).is_ok());
+    stand_ins.retain(|task| memory.snapshot.keep_room(task));
     for task in &others {
         place(tx, memory, &mut homes, task)?;
     }

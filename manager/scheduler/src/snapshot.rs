@@ -304,6 +304,14 @@ impl SchedulerSnapshot {
         self.place_on(task, &needs, node)
     }
 
+    /// Takes a task's resources on its node. If its devices are not free, as while its predecessor stops, takes the rest.
+    pub fn keep_room(&mut self, task: &Task) -> bool {
+        let Some(node) = &task.node else { return false };
+        let needs = TaskRequirements::of(task);
+
+        self.place_on(task, &needs, node).is_ok() || self.place_on(task, &needs.without_devices(), node).is_ok()
+    }
+
     fn needs(&mut self, task: &Task) -> Arc<TaskRequirements> {
         match &self.read {
             Some((spec, needs)) if Arc::ptr_eq(spec, &task.spec) => needs.clone(),

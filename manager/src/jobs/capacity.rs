@@ -14,19 +14,19 @@ use super::{
     machines::{DeviceDemandSet, NodeDeviceTable},
     quotas::gpu_needs,
 };
-use crate::placement::awaited;
 
-/// Returns each node's total resources, and the part that is not used by anything other than jobs.
+/// Returns each node's total resources, and the part that is not used by anything other than jobs. `stand_ins` are the
+/// tasks of services that are about to be placed.
 pub(super) fn inventory<'a>(
     tables: &Tables,
     nodes: &[Arc<Node>],
     machines: &NodeDeviceTable,
     wants: &DeviceDemandSet,
+    stand_ins: &[Task],
     partitions_of: impl Fn(usize) -> Vec<&'a PartitionSpec>,
 ) -> NodeInventory {
     let allocated: BTreeSet<&TaskId> =
         tables.open_replica_jobs().filter_map(|job| Some(&job.status.allocation.as_ref()?.task)).collect();
-    let stand_ins = awaited::placed(tables);
 
     let state = |(place, node): (usize, &Arc<Node>)| {
         let description = &node.description;
@@ -44,7 +44,11 @@ pub(super) fn inventory<'a>(
         }
 
         for task in stand_ins.iter().filter(|task| task.node.as_ref() == Some(&node.id)) {
-            taken.amount = taken.amount.plus(&held(task));
+            // One that would not fit even without jobs must not keep them away.
+            let with_task = taken.amount.plus(&held(task));
+            if with_task.nano_cpus <= amount.nano_cpus && with_task.memory <= amount.memory {
+                taken.amount = with_task;
+            }
             for device in &task.devices {
                 machines.add(place, &device.kind, &device.name, device.parts, &mut taken);
             }

@@ -11,7 +11,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         AccountKind, AssignedDevice, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec, Node, PartitionSpec,
-        Queue, QueueSpec, VolumePolicy,
+        Queue, QueueSpec, Task, VolumePolicy,
     },
 };
 use hoist_queue::{
@@ -31,7 +31,10 @@ use super::{
 };
 use crate::{
     claims,
-    placement::inventory::{DataNodes, data_nodes},
+    placement::{
+        awaited,
+        inventory::{DataNodes, data_nodes},
+    },
     tasks::node_name,
 };
 
@@ -80,7 +83,7 @@ impl QueuePassView {
     /// Builds the input with an entry for each of these runs, which are sorted by their labels.
     pub(crate) fn with_waiting(tables: &Tables, now: Timestamp, waiting: &[JobRun<'_>]) -> Self {
         let jobs = tables.job_index().running().chain(waiting.iter().map(|run| run.first));
-        let mut view = Self::without_jobs(tables, now, jobs.map(|job| &*job.spec));
+        let mut view = Self::without_jobs(tables, now, jobs.map(|job| &*job.spec), &awaited::placed(tables));
 
         view.add_past_usage();
         view.add_jobs(tables, waiting);
@@ -89,11 +92,16 @@ impl QueuePassView {
 
     /// Builds what it takes to check a job that is not in the tables yet.
     pub(crate) fn for_request(tables: &Tables, now: Timestamp, spec: &JobSpec) -> Self {
-        Self::without_jobs(tables, now, [spec].into_iter())
+        Self::without_jobs(tables, now, [spec].into_iter(), &[])
     }
 
     /// Describes the nodes and the rules, with the devices that these jobs request.
-    fn without_jobs<'a>(tables: &Tables, now: Timestamp, requests: impl Iterator<Item = &'a JobSpec>) -> Self {
+    fn without_jobs<'a>(
+        tables: &Tables,
+        now: Timestamp,
+        requests: impl Iterator<Item = &'a JobSpec>,
+        stand_ins: &[Task],
+    ) -> Self {
         let empty = QueueSpec::default();
         let queue = tables.queue();
         let spec = queue.map_or(&empty, |queue| &queue.spec);
@@ -110,7 +118,7 @@ impl QueuePassView {
         let partitions_of = |node: usize| {
             specs.iter().zip(&partitions).filter(|(_, (_, members))| members[node]).map(|(spec, _)| spec).collect()
         };
-        let lab = capacity::inventory(tables, &nodes, &machines, &wants, partitions_of);
+        let lab = capacity::inventory(tables, &nodes, &machines, &wants, stand_ins, partitions_of);
         Self {
             now,
             partitions,

@@ -3,7 +3,7 @@
 //! An update, a restart, a backup or a move stops a task before its successor has a node. Without this, whatever waits for
 //! resources would get them in that gap, and the service would stay down until that has ended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_proto::{
     id::{NodeId, TaskId},
@@ -17,27 +17,31 @@ use crate::{claims, tasks::new_task};
 
 /// Returns a stand-in for the next task of each slot that has none now, and that has its data on a node.
 pub(crate) fn with_data(tables: &Tables) -> Vec<Task> {
-    let records = tables.claims().iter().filter(|record| claims::is_current(record));
+    let mut filled_by_service = BTreeMap::new();
+    let mut stand_ins = Vec::new();
 
-    let stand_in = |owner: &ClaimOwner, node: &NodeId| {
-        let service = tables.services().named(&owner.service_name).filter(|service| keeps_reservations(service))?;
-        let is_wanted = match service.spec.mode {
+    for record in tables.claims().iter().filter(|record| claims::is_current(record)) {
+        let owner = &record.claim.owner;
+        let service = tables.services().named(&owner.service_name).filter(|service| keeps_reservations(service));
+        let Some((service, node)) = service.zip(tables.nodes().get(&record.node)) else { continue };
+
+        let filled = filled_by_service.entry(&service.id).or_insert_with(|| filled_slots(tables, service));
+        let is_awaited = match service.spec.mode {
             ServiceMode::Replicated { replicas } => {
-                service.spec.has_slot(owner.slot, replicas) && claims::of_slot(tables, owner)?.node == *node
+                service.spec.has_slot(owner.slot, replicas) && !filled.contains(&(owner.slot, None))
             }
-            _ => owner.slot == 0,
+            _ => owner.slot == 0 && !filled.contains(&(0, Some(&node.id))),
         };
-
-        let mut of_slot = tables.tasks_of(&service.id).filter(|task| task.slot == owner.slot);
-        let is_filled = of_slot.any(|task| fills_slot(task) && (owner.slot > 0 || task.node.as_ref() == Some(node)));
-        if !is_wanted || is_filled {
-            return None;
+        if !is_awaited {
+            continue;
         }
 
-        let task = new_task(service, owner.slot, Some(node.clone()), TaskId::random());
-        fits(&TaskRequirements::of(&task), tables.nodes().get(node)?).then_some(task)
-    };
-    records.filter_map(|record| stand_in(&record.claim.owner, &record.node)).collect()
+        let task = new_task(service, owner.slot, Some(node.id.clone()), TaskId::random());
+        if fits(&TaskRequirements::of(&task), node) {
+            stand_ins.push(task);
+        }
+    }
+    stand_ins
 }
 
 /// Returns a stand-in for every task that is about to be placed, with a node and the devices that are free there.
@@ -46,7 +50,7 @@ pub(crate) fn with_data(tables: &Tables) -> Vec<Task> {
 /// returned if they fit.
 pub(crate) fn placed(tables: &Tables) -> Vec<Task> {
     let mut stand_ins = with_data(tables);
-    let others = without_data(tables, &stand_ins);
+    let others = without_data(tables);
     if stand_ins.is_empty() && others.is_empty() {
         return stand_ins;
     }
@@ -66,19 +70,24 @@ pub(crate) fn placed(tables: &Tables) -> Vec<Task> {
     stand_ins
 }
 
-/// Returns the slots of replicated services that have no task now, and no stand-in yet.
-fn without_data<'a>(tables: &'a Tables, stand_ins: &[Task]) -> Vec<(&'a Service, Vec<u32>)> {
+/// Returns the slots of replicated services that have neither a task nor data, unless the scheduler has refused their task.
+fn without_data(tables: &Tables) -> Vec<(&Service, Vec<u32>)> {
     let mut found = Vec::new();
 
     for service in tables.services().iter().filter(|service| keeps_reservations(service)) {
         let ServiceMode::Replicated { replicas } = service.spec.mode else { continue };
-        let tasks = tables.tasks_of(&service.id).map(|task| &**task).filter(|task| fills_slot(task));
-        let own_stand_ins = stand_ins.iter().filter(|task| task.service == service.id);
-        let filled: BTreeSet<u32> = tasks.chain(own_stand_ins).map(|task| task.slot).collect();
+        let filled = filled_slots(tables, service);
+        let wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+        let refused: BTreeSet<u32> = wanted.filter(|task| task.status.error.is_some()).map(|task| task.slot).collect();
 
-        let empty: Vec<u32> = service.spec.slots(replicas).filter(|slot| !filled.contains(slot)).collect();
-        if !empty.is_empty() {
-            found.push((&**service, empty));
+        let has_data = |slot: u32| {
+            claims::of_slot(tables, &ClaimOwner { service_name: service.spec.name.clone(), slot }).is_some()
+        };
+        let is_awaited = |slot: &u32| !filled.contains(&(*slot, None)) && !refused.contains(slot) && !has_data(*slot);
+
+        let awaited: Vec<u32> = service.spec.slots(replicas).filter(is_awaited).collect();
+        if !awaited.is_empty() {
+            found.push((&**service, awaited));
         }
     }
     found
@@ -98,7 +107,11 @@ fn keeps_reservations(service: &Service) -> bool {
             || !resources.all_requests().is_empty())
 }
 
-/// A task that has exited and is not replaced fills its slot too: that needs no resources any more.
-fn fills_slot(task: &Task) -> bool {
-    task.desired <= TaskState::Running && task.status.state >= TaskState::Assigned
+/// Returns the slots whose tasks have a node; those of a global service come with that node. A task that has exited and is
+/// not replaced fills its slot too, which then needs no resources any more.
+fn filled_slots<'a>(tables: &'a Tables, service: &'a Service) -> BTreeSet<(u32, Option<&'a NodeId>)> {
+    let tasks = tables.tasks_of(&service.id);
+    let placed = tasks.filter(|task| task.desired <= TaskState::Running && task.status.state >= TaskState::Assigned);
+
+    placed.map(|task| (task.slot, task.node.as_ref().filter(|_| task.slot == 0))).collect()
 }

@@ -106,10 +106,10 @@ fn a_restore_on_another_node_is_called_off_if_the_lost_node_returns() {
     let restic = shop.shell("m1", "command -v restic").ok();
     let marks = shop.path().display().to_string();
     let wait = format!("touch {marks}/reading; until test -e {marks}/returned; do sleep 0.1; done");
-    shop.replace_program(
-        "restic",
-        &format!("case \" $* \" in *' restore '*) {wait}; esac; exec {} \"$@\"", restic.trim()),
-    );
+    let script = format!("#!/bin/sh\ncase \" $* \" in *' restore '*) {wait}; esac; exec {} \"$@\"", restic.trim());
+    shop.write("restic", &script);
+    shop.shell("m1", "chmod +x restic; hoist lab stop m1; export PATH=$PWD:$PATH; hoist lab start m1").ok();
+    shop.wait_until_down("w1");
 
     std::thread::scope(|scope| {
         let restore = scope.spawn(|| shop.m1("backup restore shop_db --node m1"));

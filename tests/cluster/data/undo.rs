@@ -148,14 +148,21 @@ volumes: {data: {}}
 #[test]
 fn a_new_image_under_the_same_name_is_undone_on_one_machine() {
     let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
-    let check = "healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 2}";
+    let check = "healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 10}";
     let file = MIGRATING_YAML.lines().filter(|line| !line.contains("deploy:")).collect::<Vec<_>>().join("\n");
     let file = file.replace("    init:", &format!("    {check}\n    init:"));
     shop.up(&file).ok();
     shop.rows();
 
     shop.m1("import -c 'ENV RELEASE=broken' root.tar busybox").ok();
-    assert!(shop.up(&file).fails(1).contains("rolled back"));
+    thread::scope(|scope| {
+        let first = scope.spawn(|| shop.up(&file));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+
+        // A second `up` of the same release must not end its trial.
+        shop.m1("up -d");
+        assert_eq!(first.join().unwrap().code, 1);
+    });
 
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
 }

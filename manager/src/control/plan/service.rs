@@ -320,6 +320,9 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     } else {
         // The containers stay, and with them the engine's policy for their restart.
         spec.task.container.restart = there.spec.task.container.restart;
+        if spec.task.image.is_none() && crate::tasks::is_changing_image(&there) {
+            spec.task.image.clone_from(&there.spec.task.image);
+        }
     }
 
     let writes = &mut planner.planned.writes;

@@ -240,3 +240,47 @@ async fn a_container_stays_for_the_data_of_one_that_has_to_run_beside_it() {
     world.run().await;
     assert_eq!(nodes(&world), before);
 }
+
+/// Returns a cluster whose only node has one CPU. `db` reserves that, and has its data there.
+async fn full_node(file: &str) -> TestControlPlane {
+    let world = TestControlPlane::new(1).await;
+    let node = world.store.view(|tables| tables.nodes().iter().next().unwrap().id.clone());
+    set(&world, &node, |node| node.description.nano_cpus = 1_000_000_000).await;
+
+    world.up(file).await;
+    world.run().await;
+    claim(&world, "demo_db", DataKind::Volume, "demo_data").await;
+    world
+}
+
+const RESERVING_FILE: &str = "
+volumes: {data: {}}
+services:
+  db: {image: one, volumes: ['data:/data'], deploy: &all {resources: {reservations: {cpus: '1'}}}}
+";
+
+#[tokio::test]
+async fn a_waiting_service_does_not_get_the_reservation_of_one_that_is_updated() {
+    let world = full_node(RESERVING_FILE).await;
+    let file = format!("{RESERVING_FILE}  other: {{image: other, deploy: *all}}");
+    world.up(&file).await;
+    world.run().await;
+
+    world.up(&file.replace("image: one", "image: two")).await;
+    world.run().await;
+
+    assert_eq!(waits(&world, "demo_db"), BTreeSet::new());
+    assert_eq!(waits(&world, "demo_other").len(), 1, "{}", world.describe());
+}
+
+#[tokio::test]
+async fn a_migration_gets_the_reservation_of_the_service_that_waits_for_it() {
+    let world = full_node(RESERVING_FILE).await;
+    let dependency = "image: two, depends_on: {change: {condition: service_completed_successfully}}";
+    let file = format!("{RESERVING_FILE}  change: {{image: two, deploy: *all}}");
+
+    world.up(&file.replace("image: one", dependency)).await;
+    world.run().await;
+
+    assert_eq!(waits(&world, "demo_change"), BTreeSet::new(), "{}", world.describe());
+}
