@@ -16,7 +16,7 @@ use hoist_store::{Tables, Tx};
 
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
-    placement::{checkpoints, inventory, moves},
+    placement::{awaited, checkpoints, inventory, moves},
     protocol_version,
     tasks::{new_task, node_name},
 };
@@ -70,12 +70,14 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
             }
         }
     }
-    Ok(VolumeMove {
+
+    let moving = VolumeMove {
         volumes: volumes.into_iter().collect(),
         from: from.id.clone(),
         to: to.id.clone(),
         phase: MovePhase::Requested,
-    })
+    };
+    awaited::why_target_is_full(tables, &moving).map_or(Ok(moving), Err)
 }
 
 fn why_cannot_follow(spec: &ServiceSpec, task: &Task, from: &Node, to: &Arc<Node>) -> Option<&'static str> {

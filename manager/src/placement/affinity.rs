@@ -15,7 +15,7 @@ use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
 use super::{
-    checkpoints,
+    awaited, checkpoints,
     data::{self, DataAffinity},
     inventory, moves,
     volumes::{self, CoMountedVolumes, SlotNodeHistory},
@@ -218,6 +218,14 @@ pub(crate) fn check_change(tables: &Tables, changed: &Service) -> Result<(), Str
                 let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
                 let ways = data::ways_to_leave(&data, names.first().map_or("NODE", String::as_str));
                 format!("its {data} is on node {}, where it could not start ({ways})", names.join(", "))
+            }
+            NodeAffinity::Data { nodes, data }
+                if nodes.len() == 1 && !awaited::has_room_to_grow(tables, task, &successor) =>
+            {
+                let name = node_name(tables, &nodes[0]);
+                format!(
+                    "its {data} is on node {name}, which has too few free CPUs or too little free memory for its new reservation"
+                )
             }
             NodeAffinity::Nowhere(why) => format!("its next task would not start: {why}"),
             _ => continue,

@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_proto::{
     id::{NodeId, TaskId},
     label,
-    spec::{ClaimOwner, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
+    spec::{ClaimOwner, MovePhase, Service, ServiceLifecycle, ServiceMode, Task, TaskState, VolumeMove},
 };
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
 use hoist_store::Tables;
 
 use crate::{claims, tasks::new_task};
 
-/// Returns a stand-in for the next task of each slot that has none now, and that has its data on a node.
+/// Returns a stand-in for the next task of each slot that has none now, and that has its data on a node. A slot
+/// whose data is being moved has one on the target.
 pub(crate) fn with_data(tables: &Tables) -> Vec<Task> {
     let mut filled_by_service = BTreeMap::new();
     let mut stand_ins = Vec::new();
@@ -41,7 +42,64 @@ pub(crate) fn with_data(tables: &Tables) -> Vec<Task> {
             stand_ins.push(task);
         }
     }
+
+    let moves = tables.automation().into_iter().flat_map(|automation| automation.moves.values());
+    for moving in moves.filter(|moving| !matches!(moving.phase, MovePhase::Finishing | MovePhase::Reverting)) {
+        stand_ins.extend(following(tables, moving));
+    }
     stand_ins
+}
+
+/// Returns a stand-in on the target for each task with a reservation that has to follow a move.
+fn following(tables: &Tables, moving: &VolumeMove) -> Vec<Task> {
+    let records = moving.volumes.iter().flat_map(|name| claims::on_source(tables, name));
+    let owners = records.filter(|record| record.node == moving.from).map(|record| &record.claim.owner);
+    let slots: BTreeSet<&ClaimOwner> = owners.collect();
+
+    let stand_in = |owner: &ClaimOwner| {
+        let service = tables.services().named(&owner.service_name).filter(|service| keeps_reservations(service))?;
+        let is_wanted = matches!(service.spec.mode, ServiceMode::Replicated { replicas } if service.spec.has_slot(owner.slot, replicas));
+
+        is_wanted.then(|| new_task(service, owner.slot, Some(moving.to.clone()), TaskId::random()))
+    };
+    slots.into_iter().filter_map(stand_in).collect()
+}
+
+/// Returns why the services of a move would not find their reservations on its target, if so.
+pub(crate) fn why_target_is_full(tables: &Tables, moving: &VolumeMove) -> Option<String> {
+    let followers = following(tables, moving);
+    if followers.is_empty() {
+        return None;
+    }
+
+    let mut snapshot = SchedulerSnapshot::of(tables);
+    for task in with_data(tables) {
+        snapshot.keep_room(&task);
+    }
+
+    followers.iter().find_map(|task| {
+        let why = snapshot.place(task).err()?;
+        Some(format!("service {} could not start there: {why}", task.service_name))
+    })
+}
+
+/// Returns whether a node has room for a task that needs more than its predecessor. The other tasks of its project do not
+/// count, as the same change may make them smaller.
+pub(super) fn has_room_to_grow(tables: &Tables, before: &Task, successor: &Task) -> bool {
+    let amounts = |task: &Task| {
+        let resources = &task.spec.container.resources;
+        (resources.reserved_nano_cpus, resources.reserved_memory)
+    };
+    let (cpus, memory) = amounts(before);
+    let (new_cpus, new_memory) = amounts(successor);
+    let Some(node) = before.node.as_ref().filter(|_| new_cpus > cpus || new_memory > memory) else { return true };
+
+    let mut snapshot = SchedulerSnapshot::of(tables);
+    let is_related = |task: &Task| task.id == before.id || task.project.is_some() && task.project == before.project;
+    for task in tables.active_tasks_on(node).filter(|task| is_related(task)) {
+        snapshot.apply_task_change(&task.id, None);
+    }
+    snapshot.keep_room(&Task { node: Some(node.clone()), ..successor.clone() })
 }
 
 /// Returns a stand-in for every task that is about to be placed, with a node and the devices that are free there.

@@ -284,3 +284,47 @@ async fn a_migration_gets_the_reservation_of_the_service_that_waits_for_it() {
 
     assert_eq!(waits(&world, "demo_change"), BTreeSet::new(), "{}", world.describe());
 }
+
+/// Returns a cluster in which `db` has the one CPU of a node, and the id of a second node with one CPU.
+async fn full_node_and_spare() -> (TestControlPlane, NodeId) {
+    let world = full_node(RESERVING_FILE).await;
+    world.add_node(2).await;
+    let ids: Vec<NodeId> = world.store.view(|tables| tables.nodes().iter().map(|node| node.id.clone()).collect());
+
+    for id in &ids {
+        set(&world, id, |node| {
+            node.description.nano_cpus = 1_000_000_000;
+            node.description.protocol = hoist_proto::protocol::Protocol::NEWEST;
+        })
+        .await;
+    }
+    let spare = ids.into_iter().find(|id| !nodes(&world)["demo_db"].contains(id)).unwrap();
+    (world, spare)
+}
+
+#[tokio::test]
+async fn a_volume_only_moves_to_a_node_with_room_and_keeps_that_room() {
+    let with_other = format!("{RESERVING_FILE}  other: {{image: other, deploy: *all}}");
+
+    let (world, spare) = full_node_and_spare().await;
+    world.up(&with_other).await;
+    world.run().await;
+    let refusal = control(&world).request_move("demo_data", spare.as_str()).await.unwrap_err();
+    assert!(refusal.to_string().contains("service demo_db could not start there"), "{refusal}");
+
+    let (world, spare) = full_node_and_spare().await;
+    control(&world).request_move("demo_data", spare.as_str()).await.unwrap();
+    world.up(&with_other).await;
+    world.run().await;
+    assert_eq!(waits(&world, "demo_other").len(), 1, "{}", world.describe());
+}
+
+#[tokio::test]
+async fn a_reservation_that_the_node_of_the_data_cannot_meet_is_refused() {
+    let (world, _) = full_node_and_spare().await;
+    let file = RESERVING_FILE.replace("cpus: '1'", "cpus: '10'");
+
+    let refusal = world.up_with(&file, Default::default()).await.unwrap_err();
+
+    assert!(refusal.to_string().contains("for its new reservation"), "{refusal}");
+}
