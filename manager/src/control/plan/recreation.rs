@@ -168,7 +168,15 @@ fn recreate_cause(
         return Some("a container was disconnected from a network".into());
     }
     let image = planner.known.images.get(&spec.task.container.image)?;
-    let other = tasks.values().filter_map(|task| task.status.image_id.as_ref()).find(|id| *id != image)?;
+    let is_pinned_here = spec.task.image.is_some() && is_on_one_machine(planner.tables, spec);
+    let mut ids = tasks.values().filter_map(|task| match (&task.status.image_id, &task.spec.image) {
+        (Some(id), _) => Some(id.as_str()),
+        // A task that has no container yet would still start with the image of its own release.
+        (None, Some(pinned)) => Some(pinned.id.as_str()),
+        (None, None) => is_pinned_here.then_some("its name"),
+    });
+
+    let other = ids.find(|id| id != image)?;
     spec.task.force_update += 1;
     let short = |id: &str| id.trim_start_matches("sha256:").chars().take(12).collect::<String>();
     Some(format!("the image changed from {} to {}", short(other), short(image)))

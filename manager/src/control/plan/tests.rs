@@ -330,3 +330,23 @@ async fn large_service_is_planned_in_ranges_and_oversized_one_is_refused() {
     create   container demo-web-[3001-3002]  (scaled to 3002)
     ");
 }
+
+#[tokio::test]
+async fn a_task_that_waits_for_a_node_is_replaced_when_its_image_changes() {
+    let mut world = TestControlPlane::new(1).await;
+    world.become_swarm().await;
+    world.known.node = world.store.view(|tables| tables.nodes().iter().next().map(|node| node.id.clone()));
+    let file = "services: {step: {image: app, deploy: {placement: {constraints: [node.labels.later == yes]}}}}";
+
+    for id in ["sha256:1111", "sha256:2222"] {
+        world.known.images.insert("app".into(), id.into());
+        world.up(file).await;
+        world.run().await;
+
+        let images: Vec<String> = world.store.view(|tables| {
+            let wanted = tables.tasks().iter().filter(|task| task.desired <= TaskState::Running);
+            wanted.map(|task| task.spec.image.as_ref().unwrap().id.clone()).collect()
+        });
+        assert_eq!(images, [id]);
+    }
+}
