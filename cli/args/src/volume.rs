@@ -102,7 +102,7 @@ pub struct PruneArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist volume rm data")]
 pub struct RmArgs {
-    /// Ignore volumes that do not exist
+    /// Remove volumes even if a service or job needs them, and ignore those that do not exist
     #[arg(short, long)]
     pub force: bool,
     #[arg(value_name = "VOLUME", required = true)]

@@ -22,7 +22,7 @@ impl VolumeStore {
             let users = entry.users.iter().map(|id| id.get(..12).unwrap_or(id).to_owned()).collect();
             return Err(Error::InUse { name: name.into(), users });
         }
-        if let Some(service) = self.holder_of(name, holders) {
+        if let Some(service) = self.holder_of(name, cause, holders) {
             return Err(Error::Claimed { name: name.into(), service });
         }
 
@@ -65,10 +65,17 @@ impl VolumeStore {
     }
 
     /// Returns the name of a service whose claim protects a volume.
-    fn holder_of(&self, name: &str, holders: &ClaimHolders) -> Option<String> {
+    ///
+    /// A prune also keeps the named volumes that the service had before, as after a typing error: a rollback returns to them.
+    fn holder_of(&self, name: &str, cause: DeletionCause, holders: &ClaimHolders) -> Option<String> {
         self.inner.ledger.with_source(name).into_iter().find_map(|entry| {
             let claim = &entry.claim;
-            let is_held = claim.data.iter().any(|data| data.source == name && holders.holds(claim, data));
+            let earlier = claim
+                .earlier
+                .iter()
+                .filter(|data| cause == DeletionCause::Prune && data.kind == hoist_proto::spec::DataKind::Volume);
+            let is_held =
+                claim.data.iter().chain(earlier).any(|data| data.source == name && holders.holds(claim, data));
             is_held.then(|| claim.owner.service_name.clone())
         })
     }
@@ -94,7 +101,7 @@ impl VolumeStore {
         });
 
         for volume in unused {
-            let is_held = self.holder_of(&volume.name, &options.holders).is_some();
+            let is_held = self.holder_of(&volume.name, DeletionCause::Prune, &options.holders).is_some();
             let size = if is_held { 0 } else { self.size(&volume.name).unwrap_or(0) };
             match self.delete(&volume.name, DeletionCause::Prune, &options.holders) {
                 Ok(()) => {
