@@ -10,6 +10,7 @@ mod recreation;
 mod revision;
 mod sent_files;
 mod service;
+mod undo_data;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -200,6 +201,9 @@ pub(crate) fn plan(
     // Later steps would tell what others have.
     planner.review(|review| review.declared_names(desired))?;
     conflicts::check(&planner)?;
+    if let Some(warning) = conflicts::renamed_project(&planner).filter(|_| known.confinement.is_none()) {
+        planner.warn(warning);
+    }
     let networks = networks::plan(&mut planner)?;
     let volumes = volumes::plan(&mut planner)?;
     let files = files::plan(&mut planner)?;

@@ -77,6 +77,15 @@ pub(crate) fn covers(tables: &Tables, name: &str) -> bool {
     checkpoints.flat_map(|checkpoint| checkpoint.volumes.values().flatten()).any(|volume| volume == name)
 }
 
+/// Returns whether what is in a volume now may yet be undone.
+pub(crate) fn is_provisional(tables: &Tables, name: &str) -> bool {
+    let checkpoints = tables.automation().into_iter().flat_map(|automation| automation.checkpoints.values());
+    let undecided = checkpoints
+        .filter(|checkpoint| matches!(checkpoint.phase, CheckpointPhase::Saved | CheckpointPhase::Restoring));
+
+    undecided.flat_map(|checkpoint| checkpoint.volumes.values().flatten()).any(|volume| volume == name)
+}
+
 /// Whether a task has passed its check, or has run for `monitor` without one. Its update may never complete, as when
 /// another replica finds no node, and a later change must not undo what it has written meanwhile.
 fn has_been_ready(tables: &Tables, task: &Task, monitor: Duration, now: Timestamp) -> bool {

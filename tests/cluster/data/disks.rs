@@ -196,11 +196,13 @@ fn a_project_whose_directory_was_renamed_gets_no_second_writer() {
     shell(&format!("mkdir -p blog/rows; echo \"{file}\" >blog/compose.yaml; cd blog; hoist up -d")).ok();
 
     // The same path in two projects is the user's choice.
-    shell("cd blog; hoist compose -p other up -d; hoist compose -p other down").ok();
+    let warning = shell("cd blog; hoist compose -p other up -d 2>&1; hoist compose -p other down").ok();
+    assert!(warning.contains("also runs in project blog"), "{warning}");
 
     let refused = shell("mv blog myblog; cd myblog; hoist up -d").fails(1);
     assert!(refused.contains("hoist compose -p blog down"), "{refused}");
-    assert_eq!(shop.m1("ps --format {{.Names}}").ok(), "blog-db-1\n");
+    shell("cd myblog; hoist compose create").fails(1);
+    assert_eq!(shop.m1("ps -a --format {{.Names}}").ok(), "blog-db-1\n");
 
     shell("hoist compose -p blog down; cd myblog; hoist up -d").ok();
 }
@@ -218,4 +220,18 @@ fn a_service_returns_to_its_data_on_a_paused_node() {
 
     assert!(wait_until(|| container() != before && container().starts_with("true")));
     assert!(shop.rows().starts_with(&rows));
+}
+
+#[test]
+fn a_prune_keeps_the_volume_that_a_service_had_before_a_typing_error() {
+    let shop = one_machine();
+    shop.up(&database_in("data")).ok();
+    shop.m1("compose exec -T db sh -c 'echo precious >/data/rows'").ok();
+    shop.up(&database_in("dtaa").replace("{data: {}}", "{dtaa: {}}")).ok();
+
+    assert!(shop.m1("volume prune -af 2>&1").ok().contains("Kept volume shop_data"));
+    shop.m1("compose rollback 1").ok();
+    assert_eq!(shop.rows(), "precious\n");
+
+    shop.m1("volume rm shop_dtaa").ok();
 }

@@ -145,24 +145,58 @@ volumes: {data: {}}
     assert!(wait_until(|| shop.shell("m1", "curl -sf -m 2 http://10.213.0.1:8080/passwd").code == 0));
 }
 
-#[test]
-fn a_new_image_under_the_same_name_is_undone_on_one_machine() {
+/// Returns one machine on which the project runs. The name of its image now stands for a release that never gets healthy.
+fn machine_with_broken_rebuild() -> ShopLab {
     let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
     let check = "healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 10}";
     let file = MIGRATING_YAML.lines().filter(|line| !line.contains("deploy:")).collect::<Vec<_>>().join("\n");
-    let file = file.replace("    init:", &format!("    {check}\n    init:"));
+    let file = file.replace("    init:", &format!("    {check}\n    x-hoist-backup: {{to: offsite}}\n    init:"));
+    shop.shell("m1", "hoist backup target add offsite $PWD/offsite").ok();
     shop.up(&file).ok();
-    shop.rows();
+    shop.wait_for("m1", "compose history --format {{.Outcome}}", "worked");
 
     shop.m1("import -c 'ENV RELEASE=broken' root.tar busybox").ok();
+    shop
+}
+
+/// Runs `up`, and a script while the broken release is on trial.
+fn during_trial(shop: &ShopLab, script: &str) {
     thread::scope(|scope| {
-        let first = scope.spawn(|| shop.up(&file));
+        let first = scope.spawn(|| shop.m1("up -d"));
         shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
 
-        // A second `up` of the same release must not end its trial.
-        shop.m1("up -d");
+        shop.shell("m1", script).ok();
         assert_eq!(first.join().unwrap().code, 1);
     });
-
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}
+
+#[test]
+fn a_new_image_under_the_same_name_is_undone_also_after_a_second_up() {
+    during_trial(&machine_with_broken_rebuild(), "hoist up -d || true");
+}
+
+#[test]
+fn a_backup_does_not_store_what_is_undone() {
+    let shop = machine_with_broken_rebuild();
+    during_trial(&shop, "hoist backup run shop");
+
+    shop.m1("backup restore shop_data --as copy").ok();
+    assert!(!shop.m1("run --rm -v copy:/copy busybox cat /copy/rows").ok().contains("broken"));
+}
+
+#[test]
+fn a_new_image_is_undone_after_its_container_was_removed_or_only_created() {
+    for script in ["hoist compose rm -sf; hoist up -d", "hoist compose create; hoist compose start"] {
+        let shop = machine_with_broken_rebuild();
+        assert!(shop.shell("m1", script).fails(1).contains("rolled back"), "{script}");
+        assert!(wait_until(|| shop.rows() == "good\ngood\n"), "{script}");
+    }
+}
+
+#[test]
+fn up_says_when_it_cannot_undo_or_leaves_a_service_stopped() {
+    let shop = machine_with_broken_rebuild();
+    assert!(shop.shell("m1", "hoist compose stop; hoist up -d").fails(1).contains("hoist compose start db"));
+    assert!(shop.shell("m1", "hoist down; hoist up -d 2>&1").ok().contains("no earlier release to return to"));
 }

@@ -31,7 +31,7 @@ use super::{
 use crate::{
     backup_reports::{self, ReportTopic},
     control::ControlError,
-    placement::moves,
+    placement::{checkpoints, moves},
     tasks,
 };
 
@@ -74,6 +74,10 @@ impl BackupPlan {
 
     fn copied(&self) -> impl Iterator<Item = &CoveredPart> {
         self.parts.iter().chain(&self.on_older_nodes)
+    }
+
+    fn volume_on_trial(&self, tables: &Tables) -> Option<&str> {
+        self.copied().map(|covered| covered.part.source.as_str()).find(|name| checkpoints::is_provisional(tables, name))
     }
 
     fn why_left_out(&self) -> String {
@@ -262,6 +266,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
     /// Returns the moment that the copies show.
     async fn copy(&self, plan: &BackupPlan, target: &BackupTarget) -> Result<Timestamp, JobError> {
         let has_dump = plan.parts.iter().any(|covered| covered.policy.mode.is_dump());
+        self.await_trials(plan).await?;
         self.await_dumped_services(plan).await?;
         self.ask_all(
             plan.preparations(target),
@@ -284,10 +289,27 @@ impl<N: BackupNodes> JobRun<'_, N> {
         self.ask_all(plan.freezes(), FROZEN_STALL_TIMEOUT).await?;
         let moment = self.now();
         self.ask_all(finishes, FROZEN_STALL_TIMEOUT).await?;
+        let on_trial = self.view(|tables| plan.volume_on_trial(tables));
         self.ask_all(thaws, FROZEN_STALL_TIMEOUT).await?;
+        if let Some(volume) = on_trial {
+            let why = format!("an update with undo_data began to change volume {volume} during the backup; try again");
+            return Err(ControlError::Precondition(why).into());
+        }
 
         self.enter(BackupPhase::Copied).await?;
         Ok(moment)
+    }
+
+    /// What a new image writes before it is ready may be half migrated, and must not become the newest backup.
+    async fn await_trials(&self, plan: &BackupPlan) -> Result<(), JobError> {
+        let Some(volume) = self.view(|tables| plan.volume_on_trial(tables)) else { return Ok(()) };
+        tracing::info!(volume, "the backup waits for an update with undo_data");
+
+        let decided = self.control.inner.store.wait_for(|tables| plan.volume_on_trial(tables).is_none().then_some(()));
+        timeout(plan.stall_timeout(STALL_TIMEOUT), decided).await.map_err(|_| {
+            let why = format!("the update with undo_data of volume {volume} has not ended within stall_timeout");
+            ControlError::Precondition(why).into()
+        })
     }
 
     /// The command of a dump needs its service to be ready. The leader wakes a sleeping one for it.

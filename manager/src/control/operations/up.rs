@@ -43,7 +43,7 @@ impl ControlApi {
         let runs = |tables: &hoist_store::Tables| {
             tables.tasks().by(RecordIndex::Project, name).any(|task| task.status.state == TaskState::Running)
         };
-        if prepared.options.no_start || self.inner.store.view(runs) {
+        if self.inner.store.view(runs) {
             return Ok(());
         }
 

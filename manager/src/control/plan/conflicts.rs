@@ -5,8 +5,8 @@ use std::{net::IpAddr, sync::Arc};
 
 use hoist_convert::DesiredService;
 use hoist_proto::spec::{
-    ContainerSpec, DependencyCondition, NetworkMode, PortSpec, Protocol, ResourceKind, Service, ServiceLifecycle,
-    ServiceMode, ServiceSpec, TaskState,
+    ContainerSpec, DependencyCondition, Mount, MountKind, NetworkMode, PortSpec, Protocol, ResourceKind, Service,
+    ServiceLifecycle, ServiceMode, ServiceSpec, TaskState,
 };
 use hoist_store::{RecordIndex, Tables};
 
@@ -123,6 +123,36 @@ impl PreparedPlan {
         leaving.retain(|service| !staying.rivals(&service.spec).is_empty() || hands_over_data(&service.spec));
         leaving
     }
+}
+
+/// Warns of a new service that still runs under the project's earlier name, and writes to the same files. Two projects from
+/// one directory may be meant, so this is no error.
+pub(super) fn renamed_project(planner: &ProjectPlanner<'_>) -> Option<String> {
+    let tables = planner.tables;
+    let is_new = |wanted: &&DesiredService| tables.services().named(&wanted.spec.name).is_none();
+    let binds_files = |wanted: &&DesiredService| {
+        wanted.spec.task.container.mounts.iter().any(|mount| mount.kind == MountKind::Bind && !mount.read_only)
+    };
+
+    planner.desired.services.iter().filter(is_new).filter(binds_files).find_map(|wanted| {
+        let own = wanted.spec.compose.as_ref()?;
+        let is_twin = |other: &Service| {
+            let origin = other.spec.compose.as_ref();
+            let shares_data = |mount: &Mount| other.spec.task.container.mounts.iter().any(|theirs| mount.writes_same_data(theirs));
+
+            origin.is_some_and(|origin| origin.service == own.service && origin.working_dir == own.working_dir)
+                && other.spec.lifecycle == ServiceLifecycle::Running
+                && wanted.spec.task.container.mounts.iter().any(shares_data)
+        };
+
+        let twin = tables.services().iter().find(|other| is_twin(other))?;
+        let project = &twin.spec.compose.as_ref()?.project;
+        Some(format!(
+            "service {:?} also runs in project {project} from this directory, and both write to the same files; if you have \
+             renamed the project, run \"hoist compose -p {project} down\"",
+            wanted.key
+        ))
+    })
 }
 
 /// Finds a new service that is an orphan under another name, and would write to its data beside it.

@@ -7,8 +7,8 @@ use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     protocol::Protocol,
     spec::{
-        FileContent, FileSources, Mount, PlanAction, PullPolicy, RecordMeta, ResourceKind, Route, Service,
-        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        FileContent, FileSources, PlanAction, PullPolicy, RecordMeta, ResourceKind, Route, Service, ServiceLifecycle,
+        ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 use hoist_store::Tables;
@@ -18,12 +18,12 @@ use super::{
     containers::ContainerSteps,
     existing,
     recreation::{Replacement, renews_volumes, replacement, without_recreating},
-    sent_files,
+    sent_files, undo_data,
 };
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
-    placement, protocol_version, routes,
+    protocol_version, routes,
     tasks::{is_on_one_machine, newest_by_slot, release::is_unproven},
 };
 
@@ -60,7 +60,7 @@ pub(super) fn plan(
     };
     let specs = desired.services.iter().map(scaled).collect::<Result<Vec<_>, _>>()?;
     limits::check_tasks(planner.tables, specs.iter())?;
-    check_undo_data(planner.tables, &specs)?;
+    undo_data::check(planner.tables, &specs)?;
     for (wanted, mut spec) in desired.services.iter().zip(specs) {
         spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
         spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
@@ -254,7 +254,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     let running = !planner.options.no_start;
     let Some(there) = there else {
         spec.lifecycle = if running { ServiceLifecycle::Running } else { ServiceLifecycle::Created };
-        let service = Service {
+        let mut service = Service {
             id: ServiceId::random(),
             meta: RecordMeta::default(),
             spec_hash: spec_hash(&spec),
@@ -264,6 +264,8 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
             virtual_ips: Vec::new(),
             mesh: None,
         };
+        undo_data::continue_history(planner, &mut service);
+
         let count = slots(service.spec.mode);
         let mut steps = ContainerSteps::new(&service, &wanted.key, count);
         steps.add(1, count, PlanAction::Create, "the service is new");
@@ -306,7 +308,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
         spec.lifecycle = ServiceLifecycle::Created;
     }
     if changed {
-        note_new_image(planner, &mut spec, &tasks);
+        undo_data::note_image(planner, &mut spec);
         if there.previous.is_none() || is_worth_returning_to(planner, &there) {
             service.previous = Some(Box::new(with_exact_image(&there.spec, &tasks)));
         }
@@ -370,17 +372,6 @@ fn with_exact_image(spec: &ServiceSpec, tasks: &BTreeMap<u32, &Task>) -> Service
     spec
 }
 
-/// Gives a definition with `undo_data` the id of its image, by which a build under the same name is known as a new image.
-fn note_new_image(planner: &ProjectPlanner<'_>, spec: &mut ServiceSpec, tasks: &BTreeMap<u32, &Task>) {
-    if spec.task.image.is_some() || !spec.follow.as_ref().is_some_and(|policy| policy.undoes_data) {
-        return;
-    }
-
-    let id = planner.known.images.get(&spec.task.container.image).cloned();
-    let node = tasks.values().find_map(|task| task.node.clone());
-    spec.task.image = id.zip(node).map(|(id, node)| TaskImage { id, node });
-}
-
 pub(super) fn slots(mode: ServiceMode) -> u32 {
     match mode {
         ServiceMode::Replicated { replicas } => replicas,
@@ -442,27 +433,4 @@ fn containers(
         }
     }
     planner.planned.plan.steps.extend(steps.finish());
-}
-
-/// Refuses `undo_data` for a volume that another service mounts, whose writes a restore would undo too.
-fn check_undo_data(tables: &Tables, specs: &[ServiceSpec]) -> Result<(), ControlError> {
-    for spec in specs.iter().filter(|spec| spec.follow.as_ref().is_some_and(|policy| policy.undoes_data)) {
-        let what = format!("service {} has undo_data, which", spec.name);
-        protocol_version::require(tables, Protocol::MOVES_AND_BACKUPS, &what).map_err(ControlError::Precondition)?;
-        for name in spec.task.container.mounts.iter().filter_map(Mount::local_volume) {
-            let stored = placement::moves::users(tables, name).map(|service| &service.spec);
-            let mut others =
-                specs.iter().chain(stored.filter(|stored| specs.iter().all(|spec| spec.name != stored.name)));
-            let mounts = |other: &ServiceSpec| {
-                other.task.container.mounts.iter().any(|mount| mount.local_volume() == Some(name))
-            };
-            if let Some(other) = others.find(|other| other.name != spec.name && mounts(other)) {
-                return Err(ControlError::Refused(format!(
-                    "{what} cannot be used because service {} mounts its volume {name} too",
-                    other.name
-                )));
-            }
-        }
-    }
-    Ok(())
 }

@@ -58,7 +58,14 @@ fn service_up(
 ) -> OperationProgress {
     let name = service.spec.compose.as_ref().map_or(&service.spec.name, |origin| &origin.service);
     if service.spec.lifecycle == ServiceLifecycle::Removed || service.spec.lifecycle == ServiceLifecycle::Stopped {
-        return OperationProgress::Failed(format!("service {name:?} was stopped in the meantime"));
+        let undone =
+            rolled_back(tables, service, since).filter(|_| service.spec.lifecycle == ServiceLifecycle::Stopped);
+        return OperationProgress::Failed(match undone {
+            Some(why) => {
+                format!("{why}; it is stopped as before, and \"hoist compose start {name}\" starts that release")
+            }
+            None => format!("service {name:?} was stopped in the meantime"),
+        });
     }
     if let Some(update) = &service.update
         && matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused)
@@ -143,7 +150,7 @@ fn service_up(
     if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && running > wanted {
         return OperationProgress::Pending(format!("{name} has more containers than requested"));
     }
-    if tasks::is_changing_image(service) && wanted > 0 {
+    if tasks::is_changing_image(service) && wanted > 0 && service.spec.lifecycle == ServiceLifecycle::Running {
         pending = pending.or(Some(format!("the update of {name} may yet be undone")));
     }
     pending.map_or(OperationProgress::Done, OperationProgress::Pending)
