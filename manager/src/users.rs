@@ -48,7 +48,12 @@ impl UserAnswer {
 }
 
 pub(crate) fn named_groups(tables: &Tables) -> BTreeSet<String> {
-    tables.queue().into_iter().flat_map(|queue| queue.spec.groups()).map(str::to_owned).collect()
+    let of_queue = tables.queue().into_iter().flat_map(|queue| queue.spec.groups());
+    // These decide who may run a project's images.
+    let members = tables.access_rules().into_iter().flat_map(|rules| rules.members());
+    let of_access = members.filter_map(|member| member.strip_prefix('@'));
+
+    of_queue.chain(of_access).map(str::to_owned).collect()
 }
 
 /// Looks a user up on their node. If that is down, gone or too old, another one that has known them stands in, or else

@@ -150,6 +150,7 @@ fn is_prepared_first(tables: &Tables, service: &Service, task: &Task) -> bool {
             || tasks::undoes_data(service)
             || service.spec.task.renew_anon_volumes
             || release::has_unclaimed_data(tables, service, task)
+            || release::is_on_replaced_network(tables, task)
             || release::is_named_by_others(tables, service)
     };
 

@@ -106,7 +106,13 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
         let is_too_early = handover::is_too_early(context, service);
         let stays =
             |task: &Task| is_too_early && task.status.state == TaskState::Running || handover::is_waking(service, task);
-        for (slot, task) in outdated.iter().filter(|(_, task)| !stays(task)).take(room as usize) {
+
+        // Each of these keeps the new network from being created, so they cannot take turns.
+        let (blocking, others): (Vec<_>, Vec<_>) =
+            outdated.iter().partition(|(_, task)| release::is_on_replaced_network(tables, task));
+        let next = others.into_iter().filter(|(_, task)| !stays(task)).take(room as usize);
+
+        for (slot, task) in blocking.into_iter().chain(next) {
             handover::begin(context, service, slot, task);
         }
     }

@@ -205,10 +205,18 @@ pub(crate) fn check_change(tables: &Tables, changed: &Service) -> Result<(), Str
 
     let is_running = |task: &Task| task.desired <= TaskState::Running && may_be_running(tables, task);
     let is_replaced = |task: &Task| task.spec_hash != changed.spec_hash || task.spec.placement != spec.task.placement;
+    // A sleeping service counts as running: it has to wake up where its data is.
+    let is_asleep = tables.services().get(&changed.id).is_some_and(|there| {
+        let is_changed = there.spec_hash != changed.spec_hash || there.spec.task.placement != spec.task.placement;
+        is_changed && there.spec.is_asleep() && there.spec.lifecycle == ServiceLifecycle::Running
+    });
+    let is_needed =
+        |task: &Task| if is_asleep { task.slot == 1 } else { is_running(task) && !is_surplus(changed, task) };
+
     let mut resolver = AffinityResolver::default();
     for task in tables.tasks_of(&changed.id) {
         let has_data = data::tie(tables, task).is_some();
-        if !has_data || !is_running(task) || is_lost(tables, task) || !is_replaced(task) || is_surplus(changed, task) {
+        if !has_data || !is_needed(task) || is_lost(tables, task) || !is_replaced(task) {
             continue;
         }
 

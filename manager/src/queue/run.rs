@@ -92,6 +92,7 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                         _ => true,
                     }) || event.of::<Node>().is_some()
                         || event.of::<ClusterVolume>().is_some()
+                        || event.of::<hoist_proto::spec::Access>().is_some()
                         || event.of::<Service>().is_some_and(|(before, after)| match (before, after) {
                             // It may no longer keep resources for its next tasks.
                             (Some(before), Some(after)) => {

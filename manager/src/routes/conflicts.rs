@@ -10,7 +10,8 @@ use super::owners::RouteOwner;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum ConflictKind {
     #[error(
-        "{address} is already routed to service {owner}; if that one has left the file, up --remove-orphans removes it"
+        "{address} is already routed to service {owner}; if that one has left the file, up --remove-orphans removes it; if \
+         you have renamed its project, run \"hoist compose -p OLDNAME down\""
     )]
     Taken { address: String, owner: String },
     #[error(

@@ -61,6 +61,9 @@ pub(crate) fn why_stops_first(tables: &Tables, service: &Service, task: &Task) -
             ExclusiveTasks::EXCLUSIVE_LABEL
         ));
     }
+    if release::is_on_replaced_network(tables, task) {
+        return Some("its network is recreated".to_owned());
+    }
     if let Some(why) = release::why_runs_alone(tables, service, task) {
         return Some(why.to_owned());
     }

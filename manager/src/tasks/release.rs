@@ -69,6 +69,11 @@ pub(crate) fn is_named_by_others(tables: &Tables, service: &Service) -> bool {
     })
 }
 
+/// Whether a task holds a network that is being recreated. No container can start on the new one before it has stopped.
+pub(crate) fn is_on_replaced_network(tables: &Tables, task: &Task) -> bool {
+    task.spec.networks.iter().any(|id| tables.networks().get(id).is_none())
+}
+
 /// Whether a task writes to something that its service may leave behind, as a stack may its bind mounts.
 pub(crate) fn has_unclaimed_data(tables: &Tables, service: &Service, task: &Task) -> bool {
     let scope = ClaimScope::of_service(&service.spec);

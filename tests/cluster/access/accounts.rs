@@ -63,6 +63,11 @@ fn accounts_have_roles_on_managers_and_none_on_workers() {
     manager.write("/root/access.yaml", &RULES.replace("view:", "run_images: [fleet-guarded], view:"));
     manager.hoist("access rules /root/access.yaml").ok();
     submit(GUARDED, image).ok();
+
+    // The rules are checked again at the start.
+    manager.write("/root/access.yaml", RULES);
+    manager.sh("hoist access rules /root/access.yaml; hoist job release 3").ok();
+    assert!(wait_until(|| manager.hoist("job ls").ok().contains("projects.shop.run_images")));
     manager.hoist("job cancel 1 2 3").ok();
 
     machines.on_laptop(&write("privileged: true")).ok();

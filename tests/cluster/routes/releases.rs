@@ -86,6 +86,23 @@ fn a_replica_with_data_stops_last_and_its_stream_holds_up_no_request() {
 }
 
 #[test]
+fn a_routed_service_and_its_database_move_to_a_network_that_is_recreated() {
+    let shop = one_machine();
+    let db = "  db: {image: busybox, init: true, command: sleep 1000}";
+    let file = format!("{}\n{db}\n", web("one", "", &["depends_on: [db]", "deploy: {replicas: 2}"]).trim_end());
+    shop.up(&file).ok();
+
+    let file = format!("{file}networks: {{default: {{ipam: {{config: [{{subnet: 10.77.0.0/24}}]}}}}}}");
+    shop.up(&file).ok();
+    assert_serves(&shop, "one");
+
+    // A cluster needs another kind of network.
+    shop.m1("swarm init --advertise-addr 10.213.0.1").ok();
+    shop.up(&file).ok();
+    assert_serves(&shop, "one");
+}
+
+#[test]
 fn a_service_starts_again_after_its_migration_was_rolled_back() {
     let shop = ShopLab::new(1, 0);
     let steps = |program: &str| format!("pre_start: [{{command: [{program}]}}, {{command: [/bin/true]}}]");

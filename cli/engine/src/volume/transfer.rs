@@ -13,6 +13,11 @@ const SILENT_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
 
 #[hoist_toolbox::boxed(local)]
 pub async fn move_to_node(cx: &Context, args: MoveArgs) -> CommandResult {
+    if args.volume.contains('/') {
+        return Err(Failure::new(format!("cannot move {}: only volumes can be moved, not directories", args.volume))
+            .hint("copy the directory to the other node, then see \"hoist volume forget --help\""));
+    }
+
     let request =
         cx.client.post(format!("/hoist/v1/volumes/{}/move", path_segment(&args.volume))).query("node", &args.node);
     follow(cx, "move", &format!("Volume {}", args.volume), request.lines()).await

@@ -8,7 +8,7 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use super::ProjectPlanner;
-use crate::{control::ControlError, placement::moves, protocol_version, tasks};
+use crate::{control::ControlError, hash::spec_hash, placement::moves, protocol_version, tasks};
 
 fn is_requested(spec: &ServiceSpec) -> bool {
     // A `pre_start` step has its service's settings.
@@ -77,6 +77,9 @@ pub(super) fn continue_history(planner: &mut ProjectPlanner<'_>, service: &mut S
 
     let mut updated = service.clone();
     note_image(planner, &mut updated.spec);
+    // A hash does not cover the image, and a rollback only replaces tasks with another hash.
+    updated.spec.task.force_update = last.task.force_update + 1;
+    updated.spec_hash = spec_hash(&updated.spec);
     updated.previous = Some(Box::new(last.clone()));
     updated.update = Some(UpdateStatus {
         state: UpdateState::Updating,

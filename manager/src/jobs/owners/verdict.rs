@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::spec::{
-    CallerAccount, Job, JobSpec, PartitionSpec, QueueAccess, QueueCaller, RunAs, UserAccount, UserKey,
+    AccessUser, CallerAccount, ImageOwner, Job, JobSpec, Mount, PartitionSpec, QueueAccess, QueueCaller, RunAs,
+    UserAccount, UserKey,
 };
 use hoist_store::Tables;
 
@@ -38,6 +39,10 @@ pub(crate) enum OwnerRefusal {
         "it runs with the group {0}, which its user has left; stop the session or requeue the job to start it without"
     )]
     LostGroup(u32),
+    #[error(
+        "its image belongs to project {project}; an admin can add {user} to projects.{project}.run_images of the access rules"
+    )]
+    ForeignImage { user: String, project: String },
     #[error(transparent)]
     Rule(#[from] JobRequestError),
 }
@@ -96,6 +101,7 @@ pub(super) fn check_rules(tables: &Tables, job: &Job) -> Result<(), OwnerRefusal
 fn check_submitter(tables: &Tables, job: &Job, uid: u32, answer: &UserAnswer) -> Result<(), OwnerRefusal> {
     let user = check_identity(tables, job, uid, answer)?;
     check_access(tables, job, &user, answer)?;
+    check_images(tables, job, &user, answer)?;
 
     // Earlier releases have not recorded which settings came from an admin.
     let Some(login) = &job.spec.login else { return Ok(()) };
@@ -149,6 +155,25 @@ fn check_access(tables: &Tables, job: &Job, user: &str, answer: &UserAnswer) -> 
         }
         Some(QueueAccess::SocketGroup | QueueAccess::Other) | None => Ok(()),
     }
+}
+
+/// Checks that a user without root may still run the job's images. A schedule would otherwise keep getting new ones.
+fn check_images(tables: &Tables, job: &Job, user: &str, answer: &UserAnswer) -> Result<(), OwnerRefusal> {
+    let is_unprivileged = job.spec.login.as_ref().is_some_and(|login| login.access == QueueAccess::Unprivileged);
+    let Some(access) = tables.access().filter(|_| is_unprivileged) else { return Ok(()) };
+
+    let groups = answer.account().map(|account| account.groups.clone()).unwrap_or_default();
+    let user = AccessUser { name: user.to_owned(), groups };
+    let container = &job.spec.container;
+
+    for name in container.mounts.iter().filter_map(Mount::image).chain([container.image.as_str()]) {
+        if let ImageOwner::Project(project) = ImageOwner::of(name, &access.registry_domains)
+            && !access.rules.may_run_images(&user, &project)
+        {
+            return Err(OwnerRefusal::ForeignImage { user: user.name, project });
+        }
+    }
+    Ok(())
 }
 
 fn is_from_stand_in(job: &Job, answer: &UserAnswer) -> bool {

@@ -328,3 +328,23 @@ async fn a_reservation_that_the_node_of_the_data_cannot_meet_is_refused() {
 
     assert!(refusal.to_string().contains("for its new reservation"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_sleeping_service_gets_no_constraint_that_excludes_the_node_of_its_data() {
+    let world = TestControlPlane::new(2).await;
+    let file = |deploy: &str| {
+        let sleeps = "x-hoist-route: 'db.test:80', x-hoist-scale: {idle: 1m}";
+        format!(
+            "{{volumes: {{data: {{}}}}, services: {{db: {{image: db, volumes: ['data:/data'], {sleeps}, {deploy}}}}}}}"
+        )
+    };
+    world.up(&file("")).await;
+    world.run().await;
+    let home = slots(&world, "demo_db")[&1].clone();
+    scale(&world, "demo_db", 0).await;
+
+    let elsewhere = file(&format!("deploy: {{placement: {{constraints: ['node.id != {home}']}}}}"));
+    let refusal = world.up_with(&elsewhere, Default::default()).await.unwrap_err();
+
+    assert!(refusal.to_string().contains("where it could not start"), "{refusal}");
+}
