@@ -12,7 +12,8 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{
         BackupMode, BackupPhase, BackupPolicy, BackupSet, BackupTarget, BackupWork, CoveredPart, DataKind, SecretText,
-        ServiceLifecycle, SnapshotNote, StoredSnapshot, TargetContent, Task, TaskState, VolumeStep, backup_step::*,
+        ServiceLifecycle, ServiceMode, SnapshotNote, StoredSnapshot, TargetContent, Task, TaskState, VolumeStep,
+        backup_step::*,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -38,6 +39,8 @@ use crate::{
 /// A dump may print nothing while it writes a file of its own.
 const DUMP_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 const FROZEN_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a backup waits for services to start again after their data was undone.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parts of a backup, as they are when it begins.
 #[derive(Default)]
@@ -139,6 +142,18 @@ fn is_starting(tables: &Tables, name: &str) -> bool {
         Some(_) => service.spec.is_asleep() || !wanted.any(|task| task.status.is_serving()),
         None => wanted.any(|task| task.status.is_awaiting_healthcheck()),
     }
+}
+
+/// Returns whether a service should run, and has yet to start a container.
+fn is_about_to_start(tables: &Tables, name: &str) -> bool {
+    let Some(service) = tables.services().named(name) else { return false };
+    let has_replicas = matches!(service.spec.mode, ServiceMode::Replicated { replicas: 1.. } | ServiceMode::Global);
+    if service.spec.lifecycle != ServiceLifecycle::Running || !has_replicas {
+        return false;
+    }
+
+    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running).peekable();
+    wanted.peek().is_none() || wanted.any(|task| task.status.state < TaskState::Running)
 }
 
 /// Returns the parts with the names of these, since the data may have moved while the job waited.
@@ -308,8 +323,22 @@ impl<N: BackupNodes> JobRun<'_, N> {
         let decided = self.control.inner.store.wait_for(|tables| plan.volume_on_trial(tables).is_none().then_some(()));
         timeout(plan.stall_timeout(STALL_TIMEOUT), decided).await.map_err(|_| {
             let why = format!("the update with undo_data of volume {volume} has not ended within stall_timeout");
-            ControlError::Precondition(why).into()
-        })
+            ControlError::Precondition(why)
+        })?;
+
+        self.await_restarts(plan).await;
+        Ok(())
+    }
+
+    /// A rollback starts its containers as soon as the data is back, and a start during the copy fails the backup.
+    async fn await_restarts(&self, plan: &BackupPlan) {
+        let names: BTreeSet<&str> = plan.copied().flat_map(|covered| covered.part.services()).collect();
+        let have_started = |tables: &Tables| !names.iter().any(|name| is_about_to_start(tables, name));
+
+        let started = self.control.inner.store.wait_for(|tables| have_started(tables).then_some(()));
+        if timeout(RESTART_TIMEOUT, started).await.is_err() {
+            tracing::info!("the backup goes ahead, although a service has not started after an update with undo_data");
+        }
     }
 
     /// The command of a dump needs its service to be ready. The leader wakes a sleeping one for it.
