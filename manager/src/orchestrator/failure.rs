@@ -50,10 +50,12 @@ fn lost_predecessor(context: &mut ReconcileContext<'_>, service: &Service) -> Op
         return None;
     }
 
+    // While a migration runs, the new task is only created by the loss, so the update's start is what counts.
+    let started = service.update.as_ref()?.started;
     let new = wanted().find(|task| task.spec_hash == service.spec_hash)?;
     let lost = all().filter(|task| task.spec_hash != service.spec_hash && tasks::is_unreachable(tables, task));
     let mut nodes = lost.filter_map(|task| tables.nodes().get(task.node.as_ref()?));
-    let node = nodes.find(|node| node.status.since > new.meta.created)?;
+    let node = nodes.find(|node| node.status.since > started)?;
 
     is_overdue(context, new)
         .then(|| format!("it was not ready when node {} was lost with the earlier release", node.display_name()))

@@ -10,8 +10,8 @@ use hoist_proto::spec::{
 use hoist_store::Tables;
 
 use super::{
-    DependencyState, container_name, dependency_state, is_on_one_machine, may_start, update_config, waited_for,
-    with_rollback,
+    DependencyState, container_name, dependency_state, is_on_one_machine, is_unreachable, may_start, update_config,
+    waited_for, with_rollback,
 };
 use crate::claims;
 
@@ -173,8 +173,18 @@ pub(crate) fn failed_dependency(tables: &Tables, service: &Service) -> Option<St
     })
 }
 
-/// Whether a release that has served starts tasks although a later one's dependency has failed: it must still be able
-/// to wake up, to grow, and to leave a node that is lost.
+/// Whether a migration that began before the service was rolled back may still be running.
+fn has_outlived_rollback(tables: &Tables, service: &Service, dependency: &ServiceDependency) -> bool {
+    let Some(rollback) = service.update.as_ref().filter(|_| is_rolled_back(service)) else { return false };
+    let Some(migration) = tables.services().named(&dependency.service) else { return false };
+
+    let mut earlier = tables.tasks_of(&migration.id).filter(|task| task.meta.created < rollback.started);
+    is_migration(dependency)
+        && earlier.any(|task| task.status.state == TaskState::Running || is_unreachable(tables, task))
+}
+
+/// Whether a release that has served starts tasks although a later one's dependency has failed, or its migration has
+/// not ended: it must still be able to wake up, to grow, and to leave a node that is lost.
 pub(crate) fn may_resume(tables: &Tables, service: &Service) -> bool {
     if is_updating(service) || !outlasts_dependencies(service) {
         return false;
@@ -186,8 +196,9 @@ pub(crate) fn may_resume(tables: &Tables, service: &Service) -> bool {
     let has_served =
         own.any(|task| task.status.is_serving() || starts_by_itself && task.status.running_since.is_some());
 
-    unmet_dependencies(tables, service).into_iter().any(|(dependency, state)| {
-        matches!(state, DependencyState::Failed(_))
-            && (is_rolled_back(service) || has_served && is_migration(dependency))
+    unmet_dependencies(tables, service).into_iter().any(|(dependency, state)| match state {
+        DependencyState::Failed(_) => is_rolled_back(service) || has_served && is_migration(dependency),
+        DependencyState::Waiting(_) => has_outlived_rollback(tables, service, dependency),
+        DependencyState::Met => false,
     })
 }

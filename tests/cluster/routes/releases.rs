@@ -247,6 +247,26 @@ fn the_earlier_release_fails_over_while_its_successor_hangs() {
 }
 
 #[test]
+fn the_earlier_release_fails_over_when_its_node_is_lost_with_the_next_migration() {
+    let shop = ShopLab::new(1, 1);
+    let migration = |seconds: u32| format!("pre_start: [{{command: [/bin/sleep, '{seconds}']}}]");
+    shop.m1("node update --availability pause m1").ok();
+    shop.up(&web("one", "", &[&migration(0)])).ok();
+    assert_serves(&shop, "one");
+
+    std::thread::scope(|scope| {
+        let up = scope.spawn(|| shop.up(&web("two", "", &[&migration(600)])));
+        shop.wait_for("w1", "ps", "pre_start");
+        shop.m1("node update --availability active m1").ok();
+        shop.lab(&["kill", "w1"]).ok();
+        assert_eq!(up.join().unwrap().code, 1);
+    });
+
+    shop.wait_for("m1", "service inspect --format {{.UpdateStatus.State}} shop_web", "rollback_completed");
+    assert_serves(&shop, "one");
+}
+
+#[test]
 fn a_failed_release_does_not_bring_back_a_user_that_it_has_removed() {
     let shop = one_machine();
     let route = "{host: shop.test, port: 8000, basic_auth: users}";
