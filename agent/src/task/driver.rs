@@ -131,8 +131,7 @@ impl TaskDriver {
             return;
         }
         if self.has_passed_container_on(&task) {
-            self.status.pid = None;
-            return self.report(TaskState::Shutdown, "stopped");
+            return self.give_up_container();
         }
         self.container = self.machine().find(&task, self.status.container_id.as_deref()).await;
 

@@ -95,6 +95,11 @@ impl TaskDriver {
     }
 
     pub(super) async fn shut_down(&mut self, task: &Task) -> NextStep {
+        if self.shares_container_with_successor(task) {
+            self.give_up_container();
+            return NextStep::Again;
+        }
+
         self.container = self.find_container(task).await;
         // If the container exited on its own while the node was away, report that result.
         if let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running)

@@ -74,6 +74,25 @@ impl TaskDriver {
             && namesakes.any(|(desired, status)| desired <= TaskState::Running && status.container_id.is_some())
     }
 
+    /// Returns whether a task that should run has taken over this one's container. After a power cut, the saved
+    /// assignments may lack that task, so it appears together with the order to stop this one.
+    pub(super) fn shares_container_with_successor(&self, task: &Task) -> bool {
+        let Some(own) = &self.status.container_id else { return false };
+
+        self.worker.namesakes(task).into_iter().any(|(desired, status)| {
+            desired <= TaskState::Running
+                && status.state >= TaskState::Ready
+                && status.container_id.as_ref() == Some(own)
+        })
+    }
+
+    /// Ends a task without touching its container, which is another task's now.
+    pub(super) fn give_up_container(&mut self) {
+        self.container = None;
+        self.status.pid = None;
+        self.report(TaskState::Shutdown, "stopped");
+    }
+
     /// Returns whether a task that is being stopped still has one of this task's ports or addresses.
     pub(super) fn waits_for_predecessor(&self, task: &Task) -> bool {
         let needed: Vec<_> = claims(task).collect();

@@ -12,7 +12,7 @@ use std::{
 
 use hoist_proto::{
     clock::system,
-    id::{ContainerId, NodeId},
+    id::{ContainerId, NodeId, TaskId},
     protocol::Protocol,
     spec::{Claim, ClaimOwner, NodeDescription, OtherWriter, Task, TaskCheckpoint, TaskState, TaskStatus},
     wire::{AssignmentChange, assignment_change::Item, dispatcher_client::DispatcherClient},
@@ -347,4 +347,20 @@ async fn no_answer_about_a_claim_lets_a_task_start_before_the_assignments_have_a
     assert!(timeout(STOP_TIME, announced.stored()).await.is_err());
     assigned.cancel();
     assert!(timeout(STOP_TIME, announced.stored()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saved_task_does_not_stop_the_container_of_a_successor_that_was_not_saved() {
+    let machine = Arc::new(SlowMachine::default());
+    let worker = worker_on(machine.clone()).await;
+    let old = Task { name: "web".into(), ..task() };
+    assign_only(&worker, [old.clone()]).await;
+    sleep(START_TIME * 2).await;
+
+    // After a power cut, the managers know a successor that has started the same container again.
+    let new = Task { id: TaskId::random(), status: worker.reports().get(&old.id).unwrap(), ..old.clone() };
+    assign_only(&worker, [Task { desired: TaskState::Shutdown, ..old }, new]).await;
+    sleep(STOP_TIME * 3).await;
+
+    assert_eq!(*machine.history.lock().unwrap(), ["web running"]);
 }
