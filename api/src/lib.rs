@@ -54,6 +54,7 @@ pub use hoist_backup::NodeBackups;
 pub use hoist_docker::dto;
 
 pub use docker::auth;
+pub use docker::containers::moved_projects::find_moved_writer;
 pub use docker::services::list::status as service_status;
 pub use hoist::dashboard::DashboardControl;
 pub use hoist::data::{find_missing_data, measure_data};
@@ -62,7 +63,6 @@ pub use hoist::deleted_volumes::sweep_deleted_volumes;
 pub use hoist::distribution::{fetch_on, with_address};
 pub use hoist::image_copies::{keep_on, relay_on};
 pub use hoist::input_meter::InputMeters;
-pub use hoist::moved_projects::find_moved_writer;
 pub use hoist::node_call::call_node;
 pub use hoist::node_reports::{condition_of, cpu_of, read_from_node};
 pub use hoist::node_sessions::copy_session_files;

@@ -140,9 +140,14 @@ pub trait ImageSource: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Describes a container of this node that writes to one of these mounts under the path that it had before a rename.
-    fn find_moved_writer(&self, mounts: Vec<Mount>) -> Pin<Box<dyn Future<Output = Option<String>> + Send + '_>> {
-        let _ = mounts;
+    /// Describes another project's container on this node that writes to one of these mounts under the path that it had
+    /// before a rename.
+    fn find_moved_writer<'a>(
+        &'a self,
+        project: &'a str,
+        mounts: &'a [Mount],
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>> {
+        let _ = (project, mounts);
         Box::pin(std::future::ready(None))
     }
 

@@ -299,8 +299,12 @@ impl ImageSource for LocalImages {
         })
     }
 
-    fn find_moved_writer(&self, mounts: Vec<Mount>) -> Pin<Box<dyn Future<Output = Option<String>> + Send + '_>> {
-        Box::pin(async move { hoist_api::find_moved_writer(self.api.get()?, mounts).await })
+    fn find_moved_writer<'a>(
+        &'a self,
+        project: &'a str,
+        mounts: &'a [Mount],
+    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>> {
+        Box::pin(async move { hoist_api::find_moved_writer(self.api.get()?, project, mounts).await })
     }
 
     fn find_missing_data<'a>(

@@ -47,7 +47,6 @@ pub mod job_control;
 pub mod job_images;
 pub mod jobs;
 pub mod logs;
-pub mod moved_projects;
 pub mod network;
 pub mod node_call;
 pub mod node_health;

@@ -83,7 +83,7 @@ pub async fn run(
         spec,
         warnings,
     };
-    crate::docker::containers::route_label::check(&state, &job.spec.labels).await?;
+    crate::docker::containers::create::check_conflicts(&state, &job.spec).await?;
 
     // Usually the image exists locally. In that case an error is a plain response, and the stream begins once the
     // container exists.

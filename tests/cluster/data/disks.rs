@@ -202,6 +202,8 @@ fn a_project_whose_directory_was_renamed_gets_no_second_writer() {
     let refused = shell("mv blog myblog; cd myblog; hoist up -d").fails(1);
     assert!(refused.contains("hoist compose -p blog down"), "{refused}");
     shell("cd myblog; hoist compose create").fails(1);
+    assert!(shell("cd myblog; hoist compose run --rm db true").fails(125).contains("hoist compose -p blog down"));
+    shell("cd myblog; hoist compose -p blog run --rm db true").ok();
     assert_eq!(shop.m1("ps -a --format {{.Names}}").ok(), "blog-db-1\n");
 
     shell("hoist compose -p blog down; cd myblog; hoist up -d").ok();

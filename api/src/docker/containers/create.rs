@@ -5,6 +5,7 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
+use hoist_proto::spec::ContainerSpec;
 
 use crate::{
     ApiState,
@@ -28,7 +29,7 @@ pub async fn create(
     let size = size.filter(|_| body.tty);
     let query = CreateContainerQuery { name: params.text("name"), platform: params.text("platform") };
     let mut translated = create::container_verbatim(query, body, version)?;
-    super::route_label::check(&state, &translated.spec.labels).await?;
+    check_conflicts(&state, &translated.spec).await?;
     super::replicas::add_owner(&state, &mut translated.spec.labels);
     super::replicas::add_hooks(&state, &headers, &mut translated.spec);
     let made = state.engine.create(translated.spec).await?;
@@ -41,4 +42,10 @@ pub async fn create(
         warnings.push(format!("cannot fill the volumes from the image; the start tries again: {}", error.message()));
     }
     Ok((StatusCode::CREATED, Json(ContainerCreateResponse { id: made.id.to_string(), warnings })))
+}
+
+/// Refuses a container that conflicts with what projects have. Every route that creates a container asks this first.
+pub async fn check_conflicts(state: &ApiState, spec: &ContainerSpec) -> Result<(), ApiError> {
+    super::route_label::check(state, &spec.labels).await?;
+    super::moved_projects::check(state, spec).await
 }

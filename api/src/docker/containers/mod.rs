@@ -9,6 +9,7 @@ pub mod inspect;
 pub mod lifecycle;
 pub mod list;
 pub mod logs;
+pub mod moved_projects;
 mod replicas;
 pub mod route_label;
 pub mod stats;

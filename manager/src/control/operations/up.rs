@@ -48,8 +48,8 @@ impl ControlApi {
         }
 
         let containers = prepared.desired.services.iter().map(|service| &service.spec.task.container);
-        let mounts = containers.flat_map(|container| &container.mounts).cloned().collect();
-        match self.inner.images.find_moved_writer(mounts).await {
+        let mounts: Vec<Mount> = containers.flat_map(|container| &container.mounts).cloned().collect();
+        match self.inner.images.find_moved_writer(name, &mounts).await {
             Some(writer) => Err(ControlError::Precondition(format!("nothing was started, because {writer}"))),
             None => Ok(()),
         }

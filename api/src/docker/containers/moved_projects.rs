@@ -1,6 +1,6 @@
 //! Finds a project that still runs from a directory that has been renamed or moved.
 //!
-//! The new directory gives the project a new name, so `up` there would start a second database on the files of the first.
+//! The new directory gives the project a new name, so `up` or `compose run` there would start a second database on the files of the first.
 
 use std::{
     os::unix::fs::MetadataExt,
@@ -10,15 +10,26 @@ use std::{
 use hoist_engine::{Container, ContainerListOptions};
 use hoist_proto::{
     label,
-    spec::{Mount, MountKind},
+    spec::{ContainerSpec, Mount, MountKind},
 };
 use hoist_toolbox::blocking;
 
-use crate::ApiState;
+use crate::{ApiState, error::ApiError};
 
-/// Describes a running container that writes to the source of one of these mounts, and knows it by an earlier path.
+/// Refuses a project's container that a client creates itself, as `compose run` and Docker Compose do, beside such a writer.
+pub(super) async fn check(state: &ApiState, spec: &ContainerSpec) -> Result<(), ApiError> {
+    let Some(project) = spec.labels.get(label::PROJECT) else { return Ok(()) };
+
+    match find_moved_writer(state, project, &spec.mounts).await {
+        Some(writer) => Err(ApiError::conflict(format!("the container was not created, because {writer}"))),
+        None => Ok(()),
+    }
+}
+
+/// Describes a running container of another project that writes to the source of one of these mounts, and knows it by an
+/// earlier path.
 #[hoist_toolbox::boxed]
-pub async fn find_moved_writer(state: &ApiState, mounts: Vec<Mount>) -> Option<String> {
+pub async fn find_moved_writer(state: &ApiState, project: &str, mounts: &[Mount]) -> Option<String> {
     let binds = mounts.iter().filter(|mount| mount.kind == MountKind::Bind);
     let sources: Vec<PathBuf> = binds.filter_map(Mount::written_source).map(PathBuf::from).collect();
     if sources.is_empty() {
@@ -26,7 +37,8 @@ pub async fn find_moved_writer(state: &ApiState, mounts: Vec<Mount>) -> Option<S
     }
 
     let options = ContainerListOptions { all: false, labels: vec![label::PROJECT.to_owned()] };
-    let running = state.engine.list(options).await.ok()?;
+    let mut running = state.engine.list(options).await.ok()?;
+    running.retain(|container| container.spec.labels.get(label::PROJECT).is_some_and(|other| other != project));
 
     blocking(move || {
         running.iter().find_map(|container| sources.iter().find_map(|source| describe_writer(container, source)))
@@ -49,8 +61,9 @@ fn describe_writer(container: &Container, source: &Path) -> Option<String> {
     })?;
 
     Some(format!(
-        "container {} of project {project} still writes to {}, which was {} when it started; run \"hoist compose -p \
-         {project} down\" first, or keep that project with \"name: {project}\" in the compose file",
+        "container {} of project {project} still writes to {}, which was {} when it started; keep that project and its \
+         volumes with \"name: {project}\" in the compose file, or run \"hoist compose -p {project} down\" first to start \
+         with empty volumes",
         container.name,
         source.display(),
         moved.source,
