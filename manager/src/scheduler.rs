@@ -217,7 +217,10 @@ fn place(
     let snapshot = &mut memory.snapshot;
     let on =
         |snapshot: &mut SchedulerSnapshot, node: NodeId| snapshot.place(&Task { node: Some(node), ..task.clone() });
-    let placed = match wait_for_predecessor(tx, task).unwrap_or_else(|| homes.find(tx, task)) {
+    let affinity = wait_for_predecessor(tx, task).unwrap_or_else(|| homes.find(tx, task));
+    let lenders = lenders(tx, task, &affinity);
+
+    let placed = match affinity {
         NodeAffinity::Anywhere => place_anywhere(snapshot, task),
         NodeAffinity::Rather(nodes) => {
             let there = nodes
@@ -252,6 +255,8 @@ fn place(
         }
         NodeAffinity::Waits(why) => return postpone(tx, memory, task, &why),
     };
+    let placed = placed.or_else(|why| lenders.iter().find_map(|lender| snapshot.place_beside(task, lender)).ok_or(why));
+
     match placed {
         Ok(placed) => {
             let shared_paths = data::shared_paths(tx, task, &placed.node);
@@ -284,6 +289,20 @@ fn place(
             tx.modify::<Task>(&task.id, |task| task.status.error = Some(why))
         }
     }
+}
+
+/// Returns the tasks whose reservations a `pre_start` step may share: those of the service that it prepares. They keep
+/// their nodes until the step has ended, so on nodes that are full, no release could otherwise begin.
+fn lenders(tables: &Tables, step: &Task, affinity: &NodeAffinity) -> Vec<Arc<Task>> {
+    let prepared = step.project.as_ref().zip(step.spec.container.labels.get(label::PRE_START_OF));
+    let name = prepared.map(|(project, key)| hoist_convert::service_name(project, key));
+    let Some(service) = name.and_then(|name| tables.services().named(&name)) else { return Vec::new() };
+
+    let lends = |task: &&Arc<Task>| {
+        let is_placed = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+        is_placed && task.desired <= TaskState::Running && task.node.as_ref().is_some_and(|node| affinity.allows(node))
+    };
+    tables.tasks_of(&service.id).filter(lends).cloned().collect()
 }
 
 /// Returns whether the task's slot has run on a node with the same definition. A backup or its sleep stops such a task, and

@@ -32,6 +32,7 @@ mod recovery;
 mod registry_outages;
 mod releases;
 mod reports;
+mod reservations;
 mod routes;
 mod service_updates;
 mod services;

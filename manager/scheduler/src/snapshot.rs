@@ -304,6 +304,17 @@ impl SchedulerSnapshot {
         self.place_on(task, &needs, node)
     }
 
+    /// Places a task on the node of `lender`, whose reserved CPUs and memory count as free for it.
+    pub fn place_beside(&mut self, task: &Task, lender: &Task) -> Option<TaskPlacement> {
+        let node = lender.node.as_ref()?;
+        let lent = TaskRequirements::of(lender);
+
+        let mut needs = TaskRequirements::of(task);
+        needs.nano_cpus = needs.nano_cpus.saturating_sub(lent.nano_cpus);
+        needs.memory = needs.memory.saturating_sub(lent.memory);
+        self.place_on(task, &needs, node).ok()
+    }
+
     /// Takes a task's resources on its node. If its devices are not free, as while its predecessor stops, takes the rest.
     pub fn keep_room(&mut self, task: &Task) -> bool {
         let Some(node) = &task.node else { return false };

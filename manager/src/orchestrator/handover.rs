@@ -247,10 +247,10 @@ pub(super) fn remove_abandoned(context: &mut ReconcileContext<'_>, service: &Ser
 /// Returns the desired state of a task that was replaced. A compose service's container is removed, which passes its name
 /// and its anonymous volumes on; any other service's stays as part of its history. So does one that failed, for diagnosis.
 fn replaced(service: &Service, task: &Task) -> TaskState {
-    let has_crashed = task.status.restart_count > 0 && release::is_rolled_back(service);
-    if service.spec.compose.is_some() && !has_failed(task) && !has_crashed {
-        TaskState::Remove
-    } else {
-        TaskState::Shutdown
-    }
+    if service.spec.compose.is_some() && !is_broken(service, task) { TaskState::Remove } else { TaskState::Shutdown }
+}
+
+/// Whether an outdated task has failed. After a rollback, that includes one that runs again between two crashes.
+pub(super) fn is_broken(service: &Service, task: &Task) -> bool {
+    has_failed(task) || task.status.restart_count > 0 && release::is_rolled_back(service)
 }

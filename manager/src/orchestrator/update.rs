@@ -40,6 +40,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     let tables = context.tables;
     let mut outdated = Vec::new();
     let mut busy = 0_u32;
+    let mut without_node = 0_u32;
     let mut monitored = false;
     let config = update_config(service);
     let probation = handover::probation(context, service, &config);
@@ -82,6 +83,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
                     busy += 1;
                 } else if is_settling(&config, task, context.now) {
                     busy += 1;
+                    without_node += u32::from(task.status.state < TaskState::Assigned && task.status.error.is_some());
                     wake_when_settled(&mut context.decision, &config, task);
                 }
             }
@@ -101,7 +103,8 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     }
     // Replacing an exited task does not reduce availability, so those tasks come first.
     outdated.sort_by_key(|(_, task)| !task.status.state.is_final());
-    let room = if config.parallelism == 0 { u32::MAX } else { config.parallelism.saturating_sub(busy) };
+    let room =
+        |busy: u32| if config.parallelism == 0 { usize::MAX } else { config.parallelism.saturating_sub(busy) as usize };
     if !outdated.is_empty() && !context.replaces_later(service) {
         let is_too_early = handover::is_too_early(context, service);
         let stays =
@@ -110,7 +113,15 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
         // Each of these keeps the new network from being created, so they cannot take turns.
         let (blocking, others): (Vec<_>, Vec<_>) =
             outdated.iter().partition(|(_, task)| release::is_on_replaced_network(tables, task));
-        let next = others.into_iter().filter(|(_, task)| !stays(task)).take(room as usize);
+        let mut next: Vec<_> = others.into_iter().filter(|(_, task)| !stays(task)).collect();
+
+        // A replica may wait for a node for days. That protects the tasks that work, but must not keep a broken one in place.
+        if room(busy) == 0 {
+            next.retain(|(_, task)| handover::is_broken(service, task));
+            next.truncate(room(busy - without_node));
+        } else {
+            next.truncate(room(busy));
+        }
 
         for (slot, task) in blocking.into_iter().chain(next) {
             handover::begin(context, service, slot, task);

@@ -43,6 +43,15 @@ pub(crate) enum NodeAffinity {
 }
 
 impl NodeAffinity {
+    pub(crate) fn allows(&self, candidate: &NodeId) -> bool {
+        match self {
+            Self::Anywhere | Self::Rather(_) => true,
+            Self::With { node, .. } => node == candidate,
+            Self::Data { nodes, .. } => nodes.contains(candidate),
+            Self::Waits(_) | Self::Nowhere(_) => false,
+        }
+    }
+
     /// Explains to users why a task goes to one node rather than another.
     pub(crate) fn explain(&self, tables: &Tables) -> Option<String> {
         let name = |id: &NodeId| node_name(tables, id);

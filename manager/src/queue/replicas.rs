@@ -186,7 +186,11 @@ fn release(tx: &mut Tx<'_>, job: &Arc<Job>, uses: &DeviceUsageTracker) -> Result
 pub(super) fn explain(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let message = |job: &Arc<Job>| {
         let task = replicas::waiting_task(tx, job.spec.replica.as_ref()?)?;
-        let message = format!("waiting in the queue as job {}: {}", job.number, job.status.reason);
+        let mut message = format!("waiting in the queue as job {}", job.number);
+        if !job.status.reason.is_empty() {
+            message += &format!(": {}", job.status.reason);
+        }
+
         let is_shown = task.status.waited_in_queue && *task.status.message == *message;
         (job.status.state == JobState::Pending && !is_shown).then(|| (task.id.clone(), message))
     };

@@ -94,9 +94,11 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                         || event.of::<ClusterVolume>().is_some()
                         || event.of::<hoist_proto::spec::Access>().is_some()
                         || event.of::<Service>().is_some_and(|(before, after)| match (before, after) {
-                            // It may no longer keep resources for its next tasks.
+                            // It may no longer keep resources for its next tasks, or for a rollback.
                             (Some(before), Some(after)) => {
-                                !after.spec.labels.contains_key(JOB) && before.spec != after.spec
+                                let state = |service: &Service| service.update.as_ref().map(|update| update.state);
+                                !after.spec.labels.contains_key(JOB)
+                                    && (before.spec != after.spec || state(before) != state(after))
                             }
                             _ => false,
                         })

@@ -280,3 +280,18 @@ fn a_failed_release_does_not_bring_back_a_user_that_it_has_removed() {
     assert_eq!(status(&shop, "-u stays:a http://shop.test/"), "200");
     assert_eq!(status(&shop, "-u leaves:b http://shop.test/"), "401");
 }
+
+#[test]
+fn a_release_with_a_pre_start_step_needs_no_room_beside_its_own_reservation() {
+    let shop = ShopLab::new(1, 0);
+    let nano_cpus: f64 =
+        shop.m1("node inspect self -f {{.Description.Resources.NanoCPUs}}").ok().trim().parse().unwrap();
+    let reservation = format!("deploy: {{resources: {{reservations: {{cpus: '{}'}}}}}}", nano_cpus / 1e9);
+    let file = |release| web(release, "", &[&reservation, "pre_start: [{command: [/bin/true]}]"]);
+    shop.up(&file("one")).ok();
+    assert_serves(&shop, "one");
+
+    shop.up(&file("two")).ok();
+
+    assert_serves(&shop, "two");
+}

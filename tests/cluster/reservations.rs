@@ -1,0 +1,125 @@
+//! Services that reserve CPUs or GPUs on nodes that the queue keeps full.
+
+use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
+
+/// Returns a part of a node's CPUs.
+fn cpus(shop: &ShopLab, quarters: u32) -> f64 {
+    let nano_cpus: f64 =
+        shop.m1("node inspect self -f {{.Description.Resources.NanoCPUs}}").ok().trim().parse().unwrap();
+    nano_cpus / 4e9 * f64::from(quarters)
+}
+
+/// Returns a file whose service passes its probe if `page` is `health`.
+fn web(page: &str, cpus: f64) -> String {
+    format!(
+        "
+services:
+  web:
+    image: busybox
+    init: true
+    command: sh -c 'mkdir /site; touch /site/{page}; exec httpd -f -h /site'
+    x-hoist-route: shop.test:80
+    x-hoist-probe: {{ready: {{http: 80/health, interval: 1s, start_period: 4s}}}}
+    deploy: {{resources: {{reservations: {{cpus: '{cpus}'}}}}}}
+"
+    )
+}
+
+fn one_node_with_gpus(count: u32) -> ShopLab {
+    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": count } } });
+    ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "0"]))
+}
+
+fn running_jobs(shop: &ShopLab) -> Vec<String> {
+    let jobs = shop.m1("job ls --format '{{.State}} {{.Job}}'").ok();
+    jobs.lines().filter_map(|line| line.strip_prefix("running ")).map(str::to_owned).collect()
+}
+
+fn fill_queue(shop: &ShopLab, running: usize) {
+    shop.m1(&format!("job submit --array 1-12 --cpus {} --grace 1s busybox sleep 900", cpus(shop, 1))).ok();
+    assert!(wait_until(|| running_jobs(shop).len() == running));
+}
+
+fn end_jobs_one_by_one(shop: &ShopLab) {
+    for job in running_jobs(shop) {
+        shop.m1(&format!("job cancel {job}")).ok();
+        assert!(wait_until(|| !running_jobs(shop).contains(&job)));
+    }
+}
+
+#[test]
+fn a_bad_release_with_a_smaller_reservation_leaves_room_for_its_rollback() {
+    let shop = ShopLab::new(1, 0);
+    shop.up(&web("health", cpus(&shop, 2))).ok();
+    shop.m1("up -d --wait").ok();
+    fill_queue(&shop, 2);
+
+    assert!(shop.up(&web("broken", cpus(&shop, 1))).fails(1).contains("was rolled back"));
+    shop.wait_for("m1", "compose exec -T web ls /site", "health");
+    assert_eq!(running_jobs(&shop).len(), 2);
+
+    shop.up(&web("health", cpus(&shop, 1))).ok();
+    assert!(wait_until(|| running_jobs(&shop).len() == 3));
+}
+
+#[test]
+fn the_task_of_a_lost_node_gets_the_cpus_of_jobs_that_end_one_by_one() {
+    let shop = ShopLab::new(1, 1);
+    shop.m1("node update --availability pause m1").ok();
+    shop.up(&web("health", cpus(&shop, 4))).ok();
+    shop.m1("node update --availability active m1").ok();
+    fill_queue(&shop, 4);
+
+    shop.lab(&["kill", "w1"]).ok();
+    shop.wait_for("m1", "service ps --no-trunc shop_web", "free CPUs");
+    end_jobs_one_by_one(&shop);
+
+    assert!(wait_until(|| shop.nodes_of("shop_web").contains(&"m1".to_owned())));
+}
+
+#[test]
+fn a_volume_leaves_a_drained_node_when_jobs_have_ended_one_by_one() {
+    let shop = ShopLab::new(1, 1);
+    let file = web("health", cpus(&shop, 4)).replace("init: true", "init: true\n    volumes: ['data:/data']");
+    shop.m1("node update --availability pause m1").ok();
+    shop.up(&format!("{file}volumes: {{data: {{x-hoist-move: on-drain}}}}")).ok();
+    shop.m1("node update --availability active m1").ok();
+    fill_queue(&shop, 4);
+
+    shop.m1("node update --availability drain w1").ok();
+    end_jobs_one_by_one(&shop);
+
+    assert!(wait_until(|| shop.nodes_of("shop_web") == ["m1"]));
+}
+
+#[test]
+fn a_service_collects_the_gpus_of_jobs_that_end_one_by_one() {
+    let shop = one_node_with_gpus(3);
+    shop.m1("job submit --array 1-9 --gpus 1 --cpus 0.1 --grace 1s busybox sleep 900").ok();
+    assert!(wait_until(|| running_jobs(&shop).len() == 3));
+
+    shop.up("services: {model: {image: busybox, init: true, command: sleep 900, gpus: [{count: 2}]}}").fails(1);
+    end_jobs_one_by_one(&shop);
+
+    assert_eq!(shop.node_of("shop_model"), "m1");
+    assert!(wait_until(|| running_jobs(&shop).len() == 1));
+}
+
+#[test]
+fn a_rollback_does_not_wait_for_a_replica_that_has_lost_its_room_to_a_job() {
+    let shop = one_node_with_gpus(2);
+    let file = |page, replicas: u32| {
+        web(page, 0.1).replace("deploy: {", &format!("gpus: [{{count: 1}}]\n    deploy: {{replicas: {replicas}, "))
+    };
+    shop.up(&file("health", 2)).ok();
+    shop.m1("up -d --wait").ok();
+    shop.m1("job submit --gpus 1 --cpus 0.1 --grace 1s busybox sleep 900").ok();
+
+    shop.write("compose.yaml", &file("broken", 1));
+    shop.shell("m1", "hoist up -d >/dev/null 2>&1 &").ok();
+    shop.wait_for("m1", "service inspect -f {{.UpdateStatus.State}} shop_web", "rollback");
+
+    let pages = "for id in $(hoist ps -q -f name=shop-web); do hoist exec $id ls /site; done";
+    assert!(wait_until(|| shop.shell("m1", pages).stdout == "health\n"));
+    assert_eq!(running_jobs(&shop).len(), 1);
+}
