@@ -11,7 +11,7 @@ use super::{ControlApi, ControlError, limits, notifications::change_automation};
 use crate::{
     hash::spec_hash,
     jobs, revisions,
-    tasks::{update_config, with_rollback},
+    tasks::{distinguish_release, update_config, with_rollback},
 };
 
 impl ControlApi {
@@ -43,6 +43,7 @@ impl ControlApi {
             service.spec.update = Some(with_rollback(update_config(&there)));
             (service.spec.task.container.image, service.spec.task.image) = (name.to_owned(), Some(image.clone()));
             service.spec.task.force_update += 1;
+            distinguish_release(tx, &service.id, &mut service.spec, id);
             service.spec_hash = spec_hash(&service.spec);
             let (now, message) = (tx.now(), format!("following the image to {name}"));
             service.update =

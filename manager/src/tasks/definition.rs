@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use hoist_proto::clock::Timestamp;
+use hoist_proto::id::ServiceId;
 use hoist_proto::spec::{
     Availability, ExclusiveTasks, FailureAction, FileContent, FileMount, PortSpec, Service, ServiceLifecycle,
-    ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    ServiceSpec, Task, TaskSpec, TaskState, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 use hoist_store::Tables;
 
@@ -95,6 +96,21 @@ pub(crate) fn undoes_data(service: &Service) -> bool {
 /// Whether an update is in progress whose failure would restore the volumes.
 pub(crate) fn is_changing_image(service: &Service) -> bool {
     undoes_data(service) && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+}
+
+/// Changes the digest of a new definition if a task with another image has it, and would pass for up to date. A digest does
+/// not cover the image's id, and a release that is being rolled back may have had the same settings.
+pub(crate) fn distinguish_release(tables: &Tables, service: &ServiceId, spec: &mut ServiceSpec, image_id: &str) {
+    let has_other_image = |task: &Task| {
+        let pinned = task.spec.image.as_ref().map(|image| image.id.as_str());
+        pinned.or(task.status.image_id.as_ref().map(|id| id.as_str())).is_some_and(|id| id != image_id)
+    };
+    let wanted = tables.tasks_of(service).filter(|task| task.desired <= TaskState::Running);
+    let taken: Vec<_> = wanted.filter(|task| has_other_image(task)).map(|task| &task.spec_hash).collect();
+
+    while taken.iter().any(|hash| **hash == spec_hash(spec)) {
+        spec.task.force_update += 1;
+    }
 }
 
 /// Returns the service as it begins to return to an earlier definition.

@@ -29,8 +29,8 @@ use crate::marks::MOVED_SPEC_HASH;
 
 pub(crate) use adopt::{adopt, keep_container, newest_by_slot, skip_restart, vacant_slots};
 pub(crate) use definition::{
-    can_overlap, has_own_update, is_changing_image, is_held_by_pause, is_on_one_machine, missing_record, rolled_back,
-    undoes_data, update_config, use_stored_copy, why_stops_first, with_rollback,
+    can_overlap, distinguish_release, has_own_update, is_changing_image, is_held_by_pause, is_on_one_machine,
+    missing_record, rolled_back, undoes_data, update_config, use_stored_copy, why_stops_first, with_rollback,
 };
 pub(crate) use dependency::{
     DependencyState, MAX_STARTUP_EXITS, awaits_first_runs, can_await_dependencies, dependency_state, depends_on,

@@ -24,7 +24,7 @@ use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
     protocol_version, routes,
-    tasks::{is_on_one_machine, newest_by_slot, release::is_unproven},
+    tasks::{distinguish_release, is_on_one_machine, newest_by_slot, release::is_unproven},
 };
 
 const HTTP_PORT: u16 = 80;
@@ -297,6 +297,14 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
         true => without_recreating(planner, wanted, &there, &mut spec, &tasks),
         false => replacement(planner, wanted, &there, &mut spec, &tasks),
     };
+    let pinned = spec.task.image.as_ref().map(|image| &image.id);
+    if let Some(image_id) = pinned.or(planner.known.images.get(&spec.task.container.image)).cloned()
+        && replacement.kept.is_empty()
+        && spec_hash(&spec) != there.spec_hash
+    {
+        distinguish_release(planner.tables, &there.id, &mut spec, &image_id);
+    }
+
     let hash = spec_hash(&spec);
     let changed = hash != there.spec_hash;
     let replaces_all = changed && replacement.kept.is_empty();

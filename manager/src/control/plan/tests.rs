@@ -350,3 +350,32 @@ async fn a_task_that_waits_for_a_node_is_replaced_when_its_image_changes() {
         assert_eq!(images, [id]);
     }
 }
+
+#[tokio::test]
+async fn a_fixed_image_replaces_the_tasks_of_a_release_that_is_being_rolled_back() {
+    let mut world = TestControlPlane::new(1).await;
+    world.become_swarm().await;
+    world.known.node = world.store.view(|tables| tables.nodes().iter().next().map(|node| node.id.clone()));
+    let file = |command: &str| format!("services: {{web: {{image: app, command: {command}}}}}");
+
+    for (id, command) in [("sha256:good", "one"), ("sha256:broken", "two")] {
+        world.known.images.insert("app".into(), id.into());
+        world.up(&file(command)).await;
+        world.run().await;
+    }
+    let rollback = world.store.update(|tx| {
+        let service = tx.services().named("demo_web").unwrap().clone();
+        tx.put(crate::tasks::rolled_back(&service, *service.previous.clone().unwrap(), tx.now(), String::new()))
+    });
+    rollback.await.unwrap();
+
+    world.known.images.insert("app".into(), "sha256:fixed".into());
+    world.up(&file("two")).await;
+    world.run().await;
+
+    let images: Vec<String> = world.store.view(|tables| {
+        let wanted = tables.tasks().iter().filter(|task| task.desired <= TaskState::Running);
+        wanted.map(|task| task.spec.image.as_ref().unwrap().id.clone()).collect()
+    });
+    assert_eq!(images, ["sha256:fixed"]);
+}
