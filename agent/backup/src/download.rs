@@ -14,7 +14,7 @@ use crate::{
     BackupError,
     repository::Repository,
     session::{Session, lock},
-    writers::{has_running_reader, running_users},
+    writers::{running_readers, running_users},
 };
 
 pub(crate) struct Download {
@@ -22,13 +22,22 @@ pub(crate) struct Download {
     destination: Option<RestoreDestination>,
 }
 
-async fn check_unused(engine: &Engine, destination: &RestoreDestination) -> Result<(), BackupError> {
+async fn check_unused(
+    engine: &Engine,
+    destination: &RestoreDestination,
+    stopped_later: Option<&[String]>,
+) -> Result<(), BackupError> {
+    let mut users = running_users(engine, &destination.source).await?;
     // A reader would keep the replaced files, which are deleted later.
-    let has_reader = has_running_reader(engine, &destination.source).await;
-    if !has_reader && running_users(engine, &destination.source).await?.is_empty() {
-        return Ok(());
+    users.extend(running_readers(engine, &destination.source).await);
+    users.retain(|user| !stopped_later.into_iter().flatten().any(|id| id == user.id.as_str()));
+
+    let Some(user) = users.first() else { return Ok(()) };
+    let data = format!("{} {}", destination.kind, destination.source);
+    match stopped_later {
+        None => Err(BackupError::InUse(data)),
+        Some(_) => Err(BackupError::OtherUser { data, container: user.name.to_string() }),
     }
-    Err(BackupError::InUse(format!("{} {}", destination.kind, destination.source)))
 }
 
 /// Returns what could not be read, if the rest is to be kept.
@@ -38,11 +47,11 @@ pub(crate) async fn download(
     repository: Repository<'_>,
     call: DownloadSnapshot,
 ) -> Result<Option<String>, BackupError> {
-    let DownloadSnapshot { snapshot, destination, salvages, .. } = call;
+    let DownloadSnapshot { snapshot, destination, salvages, stopped_later, .. } = call;
     let store = engine.volumes().clone();
     let staging = match destination.clone() {
         Some(destination) => {
-            check_unused(engine, &destination).await?;
+            check_unused(engine, &destination, stopped_later.as_deref()).await?;
             blocking(move || store.staging_for(&destination)).await?
         }
         None => store.staging()?,
@@ -82,7 +91,7 @@ pub(crate) async fn install(
     let destinations = move || lock(&listing.downloads).values().filter_map(|one| one.destination.clone()).collect();
     let mut new_volumes = Vec::new();
     for destination in blocking::<Vec<_>>(destinations).await {
-        check_unused(engine, &destination).await?;
+        check_unused(engine, &destination, None).await?;
         if destination.kind.is_volume() && engine.volumes().inspect(&destination.source).is_err() {
             new_volumes.push(destination.source);
         }

@@ -33,8 +33,10 @@ pub enum BackupError {
     ParentNotUsed { taken: u64, expected: u64 },
     #[error("container {container} has {data} mounted, and belongs to no service; stop it first")]
     NotStoppable { container: String, data: String },
-    #[error("{0} is in use; stop its services first, or restore it under another name with --as")]
+    #[error("{0} is in use; stop its services first, add --restart, or restore it under another name with --as")]
     InUse(String),
+    #[error("{data} is in use by container {container}, which --restart does not stop; stop that container first")]
+    OtherUser { data: String, container: String },
     #[error("no container of service {service} is running with {data}")]
     NothingToDump { service: String, data: String },
     #[error("the dump command has exited with {code}: {errors}")]

@@ -76,8 +76,13 @@ impl NodeBackups {
             labels: BTreeMap::new(),
             claims: Vec::new(),
         };
-        let call =
-            DownloadSnapshot { target: target.clone(), snapshot, destination: Some(destination), salvages: false };
+        let call = DownloadSnapshot {
+            target: target.clone(),
+            snapshot,
+            destination: Some(destination),
+            salvages: false,
+            stopped_later: None,
+        };
         download::download(&self.engine, &session, self.repository(&session, &target), call).await?;
 
         let id = BackupJobId::random().to_string();

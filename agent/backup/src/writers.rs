@@ -44,14 +44,18 @@ pub(crate) async fn running_users(engine: &Engine, source: &str) -> Result<Vec<C
     Ok(users_of(engine, &[source.to_owned()], FinishedJobs::Omit).await?.into_iter().filter(is_running).collect())
 }
 
-/// Returns whether a running container has a path, or something in it, mounted for reading only.
-pub(crate) async fn has_running_reader(engine: &Engine, path: &str) -> bool {
-    let running = ContainerListOptions { all: false, labels: Vec::new() };
-    let containers = engine.summaries(running, FinishedJobs::Omit, |container| container).await;
+/// Returns the running containers that have a path, or something in it, mounted for reading only.
+pub(crate) async fn running_readers(engine: &Engine, path: &str) -> Vec<Container> {
+    if !path.starts_with('/') {
+        return Vec::new();
+    }
 
-    let mut mounts =
-        containers.iter().filter(|container| is_running(container)).flat_map(|container| &container.mounts);
-    path.starts_with('/') && mounts.any(|mount| !mount.read_write && Path::new(&mount.source).starts_with(path))
+    let running = ContainerListOptions { all: false, labels: Vec::new() };
+    let mut containers = engine.summaries(running, FinishedJobs::Omit, |container| container).await;
+
+    let reads = |mount: &hoist_engine::MountPoint| !mount.read_write && Path::new(&mount.source).starts_with(path);
+    containers.retain(|container| is_running(container) && container.mounts.iter().any(reads));
+    containers
 }
 
 pub(crate) struct FrozenWriters {

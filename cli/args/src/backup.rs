@@ -150,6 +150,9 @@ pub struct BackupRestoreArgs {
     /// Keep the files that can be read from a damaged backup
     #[arg(long, requires = "name")]
     pub salvage: bool,
+    /// Stop the data's services after the download, and start them again with the restored data
+    #[arg(long, conflicts_with = "name")]
+    pub restart: bool,
 }
 
 #[derive(Debug, Args)]

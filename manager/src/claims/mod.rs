@@ -17,7 +17,9 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, Tables};
 
 pub(crate) use loss::{LostData, is_outdated, lost_volume, lost_with_node};
-pub(crate) use mounted::{anonymous_volumes, fill_in, kept_data, kept_data_of, mounted_paths, writes_alone};
+pub(crate) use mounted::{
+    MountChange, anonymous_volumes, fill_in, kept_data, kept_data_of, mount_change, mounted_paths, writes_alone,
+};
 
 /// Returns an owner's claims on all nodes.
 fn of_owner<'a>(tables: &'a Tables, owner: &ClaimOwner) -> Vec<&'a Arc<ClusterClaim>> {

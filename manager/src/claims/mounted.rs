@@ -65,11 +65,14 @@ fn mounts(tables: &Tables, task: &Task, data: &WrittenData) -> bool {
     })
 }
 
+fn is_anonymous(mount: &Mount) -> bool {
+    mount.kind == MountKind::Volume && mount.named_volume().is_none()
+}
+
 /// Returns whether a task gets an anonymous volume of its slot. Only nodes know an image's `VOLUME`, so one that the last
 /// container has had is taken to be still there.
 fn inherits(task: &Task, data: &WrittenData, was_in_last_container: bool) -> bool {
     let at_target = task.spec.container.mounts.iter().find(|mount| data.is_at(&mount.target));
-    let is_anonymous = |mount: &Mount| mount.kind == MountKind::Volume && mount.named_volume().is_none();
     let is_renewed = task.spec.renew_anon_volumes && task.node.is_none();
 
     !is_renewed && at_target.map_or(was_in_last_container, is_anonymous)
@@ -87,6 +90,45 @@ pub(crate) fn kept_data_of<'a>(
         _ => mounts(tables, task, data),
     };
     record.claim.all_data().filter(|data| scope.covers(data) && is_mounted(data)).collect()
+}
+
+/// What a task has instead of the data that its slot's last container had at a path.
+pub(crate) enum MountChange<'a> {
+    /// The data is mounted at this other path.
+    Moved {
+        target: &'a str,
+    },
+    /// The path has this other volume or directory.
+    Replaced {
+        source: String,
+    },
+    Removed,
+}
+
+/// Returns `None` if a task finds the data at the path where its slot has written it.
+pub(crate) fn mount_change<'a>(tables: &Tables, task: &'a Task, data: &WrittenData) -> Option<MountChange<'a>> {
+    let all = &task.spec.container.mounts;
+    let at_target = all.iter().find(|mount| data.is_at(&mount.target));
+    let is_inherited = at_target.map_or(data.kind == DataKind::AnonymousVolume, is_anonymous);
+
+    let leads_to_data = |mount: &Mount| {
+        let Ok(below) = Path::new(&data.target).strip_prefix(&mount.target) else { return false };
+        match source_of(tables, task, mount) {
+            Some(source) if !source.contains("{{") => Path::new(&source).join(below) == Path::new(&data.source),
+            // Only the node can fill in the name.
+            _ => data.is_at(&mount.target) && mount.source.as_ref().is_some_and(|source| source.contains("{{")),
+        }
+    };
+    if is_inherited || all.iter().any(leads_to_data) {
+        return None;
+    }
+
+    if let Some(source) = at_target.and_then(|mount| source_of(tables, task, mount)) {
+        return Some(MountChange::Replaced { source });
+    }
+    let elsewhere =
+        all.iter().find(|mount| source_of(tables, task, mount).is_some_and(|source| data.is_named(&source)));
+    Some(elsewhere.map_or(MountChange::Removed, |mount| MountChange::Moved { target: &mount.target }))
 }
 
 /// Returns what a task's slot has written and must not lose.

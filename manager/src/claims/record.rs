@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use hoist_proto::{
     id::{ClaimId, NodeId, ServiceId},
     spec::{
-        Claim, ClaimOwner, ClaimReport, ClaimStanding, ClusterClaim, DataKind, RecordMeta, Task, TaskState, WrittenData,
+        Claim, ClaimOwner, ClaimReport, ClaimStanding, ClusterClaim, DataKind, DependencyCondition, RecordMeta,
+        Service, Task, TaskState, WrittenData,
     },
 };
 use hoist_store::{RecordIndex, StoreError, Tables, Tx};
@@ -130,12 +131,26 @@ fn stop_elsewhere(tx: &mut Tx<'_>, owner: &ClaimOwner, node: &NodeId) -> Result<
     let Some(service) = tx.services().named(&owner.service_name) else { return Ok(()) };
     let wanted = tx.tasks_of(&service.id).filter(|task| task.slot == owner.slot && task.desired <= TaskState::Running);
     let elsewhere = wanted.filter(|task| task.node.as_ref().is_some_and(|other| other != node));
+    // The slot of a stopped task is filled again, so a migration would run once more, on the restored data.
+    let elsewhere = elsewhere.filter(|task| !has_run_its_course(tx, service, task));
 
     for task in elsewhere.cloned().collect::<Vec<_>>() {
         tracing::warn!(task = task.name, %node, "a task is to stop, because its data was restored on another node");
         tx.modify::<Task>(&task.id, |task| task.desired = TaskState::Shutdown)?;
     }
     Ok(())
+}
+
+/// Returns whether a task has completed, or was meant to run only once and has failed.
+fn has_run_its_course(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let mut dependencies = tables.dependents_of(&service.spec.name).flat_map(|other| &other.spec.depends_on);
+    let is_migration = dependencies.any(|dependency| {
+        dependency.service == service.spec.name
+            && dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+    });
+
+    task.status.state == TaskState::Complete
+        || task.status.state.is_final() && (is_migration || service.spec.mode.is_job())
 }
 
 /// Returns whether an owner belongs on a node now, because its task or its volume has been sent there. Otherwise its claim

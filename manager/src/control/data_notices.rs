@@ -1,9 +1,12 @@
 //! What users are told about the data of the services that they deploy.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use hoist_proto::{
-    id::ServiceId,
+    id::{ServiceId, TaskId},
     spec::{
         ClaimScope, ClusterClaim, DataKind, Mount, MountKind, Service, ServiceLifecycle, ServiceMode, ServiceSpec,
         TaskState, UpdateOrder, VolumePolicy, WrittenData,
@@ -12,7 +15,10 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use super::backups;
-use crate::{claims, tasks};
+use crate::{
+    claims::{self, MountChange},
+    tasks,
+};
 
 /// Returns the warnings about a service's new definition, before its tasks are replaced.
 pub(super) fn of_change(tables: &Tables, service: &Service) -> Vec<String> {
@@ -24,7 +30,44 @@ pub(super) fn of_change(tables: &Tables, service: &Service) -> Vec<String> {
     [stops_first(tables, service), leaves_data_behind(tables, spec), backups::why_not_scheduled(tables, spec)]
         .into_iter()
         .flatten()
+        .chain(changed_mounts(tables, service))
         .collect()
+}
+
+/// Names each path at which a service no longer finds what it has written. After a typo, a database starts empty and healthy.
+fn changed_mounts(tables: &Tables, service: &Service) -> Vec<String> {
+    // A `pre_start` step has the mounts of its service, which gets the warning.
+    if service.spec.mode.is_job() {
+        return Vec::new();
+    }
+
+    let name = &service.spec.name;
+    let scope = ClaimScope::of_service(&service.spec);
+    let mut by_target = BTreeMap::new();
+
+    for record in claims::of_service(tables, name) {
+        let successor = tasks::new_task(service, record.claim.owner.slot, None, TaskId::random());
+        for data in record.claim.data.iter().filter(|data| scope.covers(data)) {
+            if let Some(change) = claims::mount_change(tables, &successor, data) {
+                by_target.entry(&data.target).or_insert_with(|| describe_change(name, data, change));
+            }
+        }
+    }
+    by_target.into_values().collect()
+}
+
+fn describe_change(service: &str, data: &WrittenData, change: MountChange<'_>) -> String {
+    let target = &data.target;
+    let earlier = format!("{} {}", data.kind, data.short_source());
+
+    let cause = match change {
+        MountChange::Moved { target } => format!("{earlier} is now mounted at {target}"),
+        MountChange::Replaced { source } => format!("{source} is now mounted there instead of {earlier}"),
+        MountChange::Removed => format!("{earlier} is no longer mounted"),
+    };
+    format!(
+        "service {service} may not find its data at {target}, because {cause}; if that is a mistake, change the mount back"
+    )
 }
 
 fn stops_first(tables: &Tables, service: &Service) -> Option<String> {
@@ -73,6 +116,7 @@ pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<Str
     for service in services.iter().filter_map(|id| tables.services().get(id)) {
         let spec = &service.spec;
         let scope = ClaimScope::of_service(spec);
+        notices.extend(backups::unused_dump(tables, service));
 
         for record in claims::of_service(tables, &spec.name) {
             let kept: Vec<&WrittenData> = record.claim.data.iter().filter(|data| scope.covers(data)).collect();

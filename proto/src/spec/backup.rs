@@ -110,6 +110,8 @@ pub struct RestoreOptions {
     pub only: bool,
     /// Keeps the files that can be read from a damaged backup. It needs `name`.
     pub salvage: bool,
+    /// Stops the services that use the data while it is replaced, instead of refusing.
+    pub restart: bool,
 }
 
 /// The body of `PUT /hoist/v1/backup-targets/{name}`.

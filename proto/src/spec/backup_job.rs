@@ -45,6 +45,10 @@ pub enum BackupWork {
         /// Says what was asked for, but cannot be restored in place.
         #[serde(default)]
         omission: Option<String>,
+        /// Whether the services that use the data are stopped for its installation. A leader of an earlier version leaves
+        /// them running, and the node then replaces nothing.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        restarts_users: bool,
     },
     Drill(DrillPolicy),
     /// Reads all data of a target, or one of [`CHECK_SLICES`] parts of it.

@@ -162,6 +162,9 @@ pub struct DownloadSnapshot {
     /// `None` for a drill.
     pub destination: Option<RestoreDestination>,
     pub salvages: bool,
+    /// With `--restart`, the ids of the containers that may use the destination during the download.
+    #[serde(default)]
+    pub stopped_later: Option<Vec<String>>,
 }
 
 /// Puts all downloads in their places, or none. It can be repeated until the session is ended.

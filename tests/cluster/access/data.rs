@@ -59,3 +59,21 @@ fn backups_deleted_volumes_and_logs_stay_with_their_project() {
     bea.sh("hoist volume undelete billing_data; hoist up -d").ok();
     assert_eq!(bea.hoist("compose exec -T db cat /data/rows").ok(), "rows of billing\n");
 }
+
+#[test]
+fn a_restore_with_restart_stops_no_service_of_another_project() {
+    let team = Team::new(1, 0);
+    team.m1("backup target add offsite $PWD/offsite").ok();
+    let ci = team.user("ci", "shop");
+    ci.up(&database("shop")).ok();
+    ci.wait_for("compose logs", "rows of shop");
+    ci.hoist("backup run shop_data").ok();
+
+    team.m1("service create --name reader --init --mount src=shop_data,dst=/data,ro busybox sleep 1000").ok();
+    ci.is_refused("backup restore shop_data --restart", "each project that uses the data");
+
+    team.m1("service rm reader").ok();
+    assert!(wait_until(|| !team.m1("ps").stdout.contains("reader")));
+    ci.hoist("backup restore shop_data --restart").ok();
+    ci.wait_for("compose exec -T db cat /data/rows", "rows of shop");
+}

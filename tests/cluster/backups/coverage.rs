@@ -184,3 +184,43 @@ fn a_cluster_that_is_held_at_the_former_protocol_backs_up_and_restores() {
     shop.shell("m1", "hoist backup restore shop_data; hoist compose start").ok();
     assert_eq!(shop.rows(), rows);
 }
+
+#[test]
+fn a_restore_with_restart_replaces_every_kind_of_data_under_a_running_service() {
+    let host = host_with_project(ALL_KINDS_YAML);
+    let read = format!("hoist compose exec -T db cat {NOTES}");
+    write_notes(&host, "good");
+    shell(&host, "hoist backup run shop").ok();
+    write_notes(&host, "bad");
+
+    shell(&host, "hoist run -d --init --name other -v shop_data:/data busybox sleep 1000").ok();
+    assert!(shell(&host, "hoist backup restore shop_db --restart").fails(1).contains("in use by container other"));
+    assert_eq!(shell(&host, &read).ok(), "bad\nbad\nbad\n");
+
+    shell(&host, "hoist rm -f other; hoist backup restore shop_db --restart").ok();
+    assert_eq!(shell(&host, &read).ok(), "good\ngood\ngood\n");
+}
+
+#[test]
+fn a_restore_takes_the_newest_backup_of_a_directory_that_was_mounted_elsewhere_meanwhile() {
+    let host = host_with_project(ALL_KINDS_YAML);
+    let remount = |from: &str, to: &str| format!("sed -i s,:/{from},:/{to}, compose.yaml; hoist up -d --wait");
+    shell(&host, "echo first >files/note; hoist backup run shop").ok();
+    shell(&host, &format!("echo second >files/note; {}; hoist backup run shop", remount("relative", "mistyped"))).ok();
+    shell(&host, &format!("{}; echo bad >files/note", remount("mistyped", "relative"))).ok();
+
+    shell(&host, "hoist backup restore shop --restart").ok();
+
+    assert_eq!(shell(&host, "hoist compose exec -T db cat /relative/note").ok(), "second\n");
+}
+
+#[test]
+fn a_dump_on_a_service_without_data_gets_a_warning() {
+    let host = host_with_project(ALL_KINDS_YAML);
+    let web = "  web: {image: busybox, init: true, command: sleep 1000, x-hoist-backup: {to: offsite, dump: {service: db, command: date}}}";
+    host.write("compose.yaml", &ALL_KINDS_YAML.replace("services:", &format!("services:\n{web}")));
+
+    let messages = shell(&host, "hoist up -d --wait 2>&1").ok();
+
+    assert!(messages.contains("the dump of service shop_web is never made"), "{messages}");
+}

@@ -430,3 +430,47 @@ services:
     shop.m1("compose rm -f migrate").ok();
     shop.shell("m1", "curl -sf --noproxy '*' -H 'Host: api.test' 10.213.0.1/passwd").ok();
 }
+
+#[test]
+fn up_warns_once_of_a_mount_that_takes_written_data_from_its_path() {
+    let shop = one_machine(&serde_json::json!({}));
+    let warnings = |command: &str, file: &str| {
+        shop.write("compose.yaml", &file.replace("{data: {}}", "{data: {}, dta: {}}"));
+        let messages = shop.m1(&format!("{command} 2>&1")).ok();
+        messages.lines().filter(|line| line.contains("may not find its data")).collect::<Vec<_>>().join("\n")
+    };
+
+    for (right, wrong, cause) in [
+        ("data:/named", "dta:/named", "at /named, because shop_dta is now mounted there instead of volume shop_data"),
+        ("data:/named", "data:/nmaed", "at /named, because volume shop_data is now mounted at /nmaed"),
+        ("'data:/named', ", "", "at /named, because volume shop_data is no longer mounted"),
+        ("./data:", "./dta:", "/dta is now mounted there instead of directory"),
+        ("/anonymous, ", "'dta:/anonymous', ", "shop_dta is now mounted there instead of anonymous volume"),
+    ] {
+        let found = warnings("up -d --dry-run", &COUNTING_YAML.replace(right, wrong));
+        assert!(found.contains(cause) && found.lines().count() == 1, "{wrong}: {found}");
+    }
+    for (before, after) in [("sleep 1000", "sleep 999"), ("data:/named", "/named"), ("data:/named", "data:/named/:ro")]
+    {
+        assert_eq!(warnings("up -d --dry-run", &COUNTING_YAML.replace(before, after)), "", "{after}");
+    }
+
+    let mistyped = COUNTING_YAML.replace("data:/named", "dta:/named");
+    shop.m1("down").ok();
+    assert!(warnings("up -d --wait", &mistyped).contains("instead of volume shop_data"));
+    assert_eq!(warnings("up -d --force-recreate", &mistyped), "");
+}
+
+#[test]
+fn a_restore_on_a_node_where_the_service_cannot_start_warns() {
+    let shop = ShopLab::new(1, 1);
+    shop.up(DATABASE_YAML).ok();
+    shop.rows();
+    shop.shell("m1", "hoist backup target add disk $PWD/backups; hoist backup run shop_data").ok();
+    shop.lab(&["kill", "w1"]).ok();
+    shop.wait_until_down("w1");
+
+    let messages = shop.m1("backup restore shop_data --node m1 2>&1").ok();
+
+    assert!(messages.contains("restored on node m1, but service shop_db could not start there"), "{messages}");
+}

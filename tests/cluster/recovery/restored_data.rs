@@ -158,3 +158,22 @@ fn the_former_id_of_a_machine_does_not_stand_for_a_volume_that_has_left_it() {
     shop.wait_for("m1", "service ps --no-trunc shop_db", "was on node w1, which was removed");
     assert_eq!(shop.m1("ps -q").ok(), "");
 }
+
+#[test]
+fn a_restore_after_a_recovery_does_not_run_a_migration_again() {
+    let shop = ShopLab::new(1, 2);
+    shop.m1("backup target add offsite $PWD/offsite >offsite.key; hoist node update --availability pause w2").ok();
+    shop.shell("m1", "mkdir data").ok();
+    let step = "'./data:/data']\n    pre_start: [{command: sh -c 'echo migrated >>/data/steps'}]";
+    shop.up(&format!("{}x-hoist-backup: {{to: offsite}}", DATABASE_YAML.replace("'data:/data']", step))).ok();
+    shop.rows();
+    shop.m1("backup run shop; hoist node update --availability active w2").ok();
+
+    shop.m1("swarm snapshot save --quiet snapshot >key").ok();
+    restore_snapshot(&shop);
+    shop.wait_for("m1", "node ls --filter name=w2 --format {{.Status}}", "Ready");
+    restore_on_w2(&shop);
+
+    assert!(wait_until(|| shop.nodes_of("shop_db").contains(&"w2".to_owned())));
+    assert_eq!(shop.m1("compose exec -T db cat /data/steps").ok(), "migrated\n");
+}

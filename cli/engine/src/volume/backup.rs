@@ -150,8 +150,9 @@ async fn restore(cx: &Context, args: BackupRestoreArgs) -> CommandResult {
             .and_then(|seconds| Timestamp::from_second(seconds).ok())
             .ok_or_else(|| Failure::usage(format!("--at: {text} is out of range")))
     };
-    let BackupRestoreArgs { volume, at, name, from, node, origin, only, salvage } = args;
-    let options = RestoreOptions { at: at.map(timestamp).transpose()?, from, name, node, origin, only, salvage };
+    let BackupRestoreArgs { volume, at, name, from, node, origin, only, salvage, restart } = args;
+    let options =
+        RestoreOptions { at: at.map(timestamp).transpose()?, from, name, node, origin, only, salvage, restart };
 
     let request = cx.client.post(format!("{}/restore", backups_path(&volume))).json(&options)?;
     follow(cx, "restore", options.name.as_ref().unwrap_or(&volume), request.lines()).await

@@ -12,27 +12,26 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{
         BackupMode, BackupPhase, BackupPolicy, BackupSet, BackupTarget, BackupWork, CoveredPart, DataKind, SecretText,
-        ServiceLifecycle, ServiceMode, SnapshotNote, StoredSnapshot, TargetContent, Task, TaskState, VolumeStep,
-        backup_step::*,
+        ServiceLifecycle, SnapshotNote, StoredSnapshot, TargetContent, TaskState, VolumeStep, backup_step::*,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
 use hoist_toolbox::chain;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::{
     catalog::{Catalog, Lineage},
     coverage,
-    destination::owner_tasks,
     runner::JobRun,
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older, is_ready},
+    stopping::{is_about_to_start, stoppable_users},
     subject::list,
     targets,
 };
 use crate::{
     backup_reports::{self, ReportTopic},
     control::ControlError,
-    placement::{checkpoints, moves},
+    placement::checkpoints,
     tasks,
 };
 
@@ -117,16 +116,10 @@ impl BackupPlan {
 
     /// Returns the tasks that must have ended before the copy is made.
     fn tasks_to_stop(&self, tables: &Tables) -> Vec<TaskId> {
-        let mut ids = Vec::new();
-        for covered in self.copied().filter(|covered| covered.policy.mode == BackupMode::Stop) {
-            let readers = moves::tasks_with(tables, &covered.node, std::slice::from_ref(&covered.part.source));
-            let users = owner_tasks(tables, &covered.part).into_iter().chain(readers);
-
-            let is_job = |task: &Task| task.spec.container.labels.contains_key(hoist_proto::label::JOB);
-            let is_reachable = |task: &Task| task.node.as_ref().is_some_and(|node| is_ready(tables, node));
-            ids.extend(users.filter(|task| !is_job(task) && is_reachable(task)).map(|task| task.id.clone()));
-        }
-        ids
+        let stopped = self.copied().filter(|covered| covered.policy.mode == BackupMode::Stop);
+        let users =
+            stopped.flat_map(|covered| stoppable_users(tables, &covered.part, &covered.node, &covered.part.source));
+        users.map(|task| task.id.clone()).collect()
     }
 }
 
@@ -142,18 +135,6 @@ fn is_starting(tables: &Tables, name: &str) -> bool {
         Some(_) => service.spec.is_asleep() || !wanted.any(|task| task.status.is_serving()),
         None => wanted.any(|task| task.status.is_awaiting_healthcheck()),
     }
-}
-
-/// Returns whether a service should run, and has yet to start a container.
-fn is_about_to_start(tables: &Tables, name: &str) -> bool {
-    let Some(service) = tables.services().named(name) else { return false };
-    let has_replicas = matches!(service.spec.mode, ServiceMode::Replicated { replicas: 1.. } | ServiceMode::Global);
-    if service.spec.lifecycle != ServiceLifecycle::Running || !has_replicas {
-        return false;
-    }
-
-    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running).peekable();
-    wanted.peek().is_none() || wanted.any(|task| task.status.state < TaskState::Running)
 }
 
 /// Returns the parts with the names of these, since the data may have moved while the job waited.
@@ -372,27 +353,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
     async fn stop_services(&self, plan: &BackupPlan) -> Result<(), JobError> {
         let deadline = Instant::now() + plan.stall_timeout(STALL_TIMEOUT);
-        loop {
-            let stopping = self.change(|tx, job| {
-                job.phase = BackupPhase::Copying;
-                let first = tasks::first_to_stop(tx, &plan.tasks_to_stop(tx));
-                tasks::hold_back_dependents(tx, &first)?;
-                Ok(tasks::interrupt(tx, &first)?)
-            });
-            stopping.await?;
-
-            let remaining = self.control.inner.store.wait_for(|tables| {
-                let remaining = plan.tasks_to_stop(tables);
-                let is_untold =
-                    |id: &TaskId| tables.tasks().get(id).is_some_and(|task| task.desired <= TaskState::Running);
-                let has_news = remaining.is_empty() || tasks::first_to_stop(tables, &remaining).iter().any(is_untold);
-                has_news.then_some(remaining)
-            });
-            let too_late = |_| ControlError::Precondition("its services have not stopped within stall_timeout".into());
-            if timeout_at(deadline, remaining).await.map_err(too_late)?.is_empty() {
-                return Ok(());
-            }
-        }
+        self.stop_tasks(BackupPhase::Copying, deadline, |tables| plan.tasks_to_stop(tables)).await
     }
 
     async fn describe_copies(&self, plan: &BackupPlan, moment: Timestamp) -> Result<Vec<SnapshotNote>, JobError> {

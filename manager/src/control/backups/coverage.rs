@@ -10,7 +10,7 @@ use hoist_proto::{
     protocol::Protocol,
     spec::{
         BackupPart, BackupPolicy, ClaimScope, ClusterClaim, CoveredPart, DataKind, PartOwner, Service,
-        ServiceLifecycle, ServiceSpec, WrittenData,
+        ServiceLifecycle, ServiceSpec, TaskState, WrittenData,
     },
 };
 use hoist_store::Tables;
@@ -226,6 +226,23 @@ pub(in crate::control) fn ineffective_exclusion(tables: &Tables, record: &Cluste
                  {innermost}: give it a volume of its own"
             )
         })
+    })
+}
+
+/// Names a dump that no backup makes: a dump is stored in the place of its service's data.
+pub(in crate::control) fn unused_dump(tables: &Tables, service: &Service) -> Option<String> {
+    let policy = policy_of_service(&service.spec).filter(|policy| policy.mode.is_dump())?;
+    let has_started = tables.tasks_of(&service.id).any(|task| task.status.state == TaskState::Running);
+    let has_data = claims::of_service(tables, &service.spec.name).any(|record| !record.claim.data.is_empty());
+
+    // All services of a project may have inherited one policy.
+    let is_unused = has_started && !has_data && all_parts(tables).iter().all(|covered| covered.policy != policy);
+    is_unused.then(|| {
+        format!(
+            "the dump of service {} is never made, because the service writes no data: put x-hoist-backup on the database's \
+             service or volume",
+            service.spec.name
+        )
     })
 }
 

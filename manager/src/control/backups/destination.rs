@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::Path};
 
 use hoist_proto::{
-    id::{NodeId, ServiceId},
+    id::{NodeId, ServiceId, TaskId},
     spec::{
         BackupPart, Claim, ClaimScope, ClusterClaim, DataKind, Mount, MountKind, NodeState, PartOwner,
         RestoreDestination, RestoredPart, Task, TaskState, WrittenData,
@@ -15,8 +15,8 @@ use super::{catalog::CatalogEntry, coverage::existing_service, session::is_older
 use crate::{
     claims,
     control::ControlError,
-    placement::{checkpoints, inventory, moves},
-    tasks::{node_argument, node_name},
+    placement::{awaited, checkpoints, inventory, moves},
+    tasks::{new_task, node_argument, node_name},
 };
 
 fn is_up(tables: &Tables, node: &NodeId) -> bool {
@@ -299,6 +299,25 @@ impl RestorePlanner<'_> {
         }
         Ok(())
     }
+}
+
+/// Warns if a service has to follow its restored data to a node on which it cannot start now.
+pub(super) fn unsuitable_node(tables: &Tables, restored: &RestoredPart) -> Option<String> {
+    let part = &restored.snapshot.note.part;
+    let follower = |owner: &PartOwner| {
+        let service =
+            existing_service(tables, &owner.replica.service_name).filter(|service| !service.spec.mode.is_job())?;
+        let has_to_move = claim_of(tables, part, owner).is_some_and(|record| record.node != restored.node);
+        has_to_move.then(|| new_task(service, owner.replica.slot, Some(restored.node.clone()), TaskId::random()))
+    };
+    let followers: Vec<Task> = part.owners.iter().filter(|_| restored.is_in_place).filter_map(follower).collect();
+
+    let why = awaited::why_cannot_start(tables, &followers)?;
+    Some(format!(
+        "{} is restored on node {}, but {why}; the service waits until that changes, or until you run \"hoist volume move\"",
+        part.name(),
+        node_name(tables, &restored.node)
+    ))
 }
 
 /// Names the volumes that a restore has left on another node, and for which their services go on waiting.

@@ -167,6 +167,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
                 snapshot: snapshot.clone(),
                 destination: None,
                 salvages: false,
+                stopped_later: None,
             };
             match self.session.ask(&node, call, STALL_TIMEOUT).await {
                 Err(JobError::Step(VolumeStepError::Refused { why, .. })) => return Ok(DrillOutcome::Failed { why }),

@@ -85,7 +85,8 @@ impl RequestedJobs {
         })
     }
 
-    /// Returns them once they have ended; `None` if this manager stops before.
+    /// Returns them once they have ended, and the services that a restore has stopped are back; `None` if this
+    /// manager stops before.
     #[hoist_toolbox::boxed]
     pub async fn ended(&self) -> Option<Vec<BackupJob>> {
         let mut ended = BTreeMap::new();
@@ -96,7 +97,16 @@ impl RequestedJobs {
             }
             self.ids.iter().map(|id| ended.get(id).cloned()).collect()
         });
-        self.control.inner.cancel.run_until_cancelled(all_ended).await
+
+        let with_services = async {
+            let mut jobs: Vec<BackupJob> = all_ended.await;
+            for job in jobs.iter_mut().filter(|job| job.phase == BackupPhase::Succeeded) {
+                let late = self.control.await_restarted_services(job).await;
+                job.warnings.extend(late);
+            }
+            jobs
+        };
+        self.control.inner.cancel.run_until_cancelled(with_services).await
     }
 }
 

@@ -32,11 +32,34 @@ pub(super) fn keep_mounted(tables: &Tables, entries: &mut Vec<CatalogEntry>) {
     // Of two that a replica has had at one path, the later one counts.
     let mut taken = BTreeSet::new();
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.set().moment));
+    let newest_first = entries.clone();
     entries.retain(|entry| {
         let part = entry.part();
         let place = |owner: &PartOwner| (owner.clone(), (owner.replica.slot == 0).then(|| part.node_name.clone()));
         part.owners.iter().filter(|owner| is_mounted(part, owner) && taken.insert(place(owner))).count() > 0
     });
+
+    for entry in entries {
+        take_newest_of_path(entry, &newest_first);
+    }
+}
+
+/// A backup is named after the path in the container, so a host's path has two series if that was changed and changed back.
+fn take_newest_of_path(entry: &mut CatalogEntry, newest_first: &[CatalogEntry]) {
+    let identity = |entry: &CatalogEntry| {
+        let part = entry.part();
+        (part.kind, part.source.clone(), part.node_name.clone(), entry.snapshot.note.is_dump)
+    };
+    let is_newer_copy = |other: &&CatalogEntry| {
+        other.is_good() && other.set().moment > entry.set().moment && identity(other) == identity(entry)
+    };
+    let Some(newer) = newest_first.iter().find(is_newer_copy).filter(|_| !entry.part().kind.is_volume()) else {
+        return;
+    };
+
+    let part = entry.part().clone();
+    *entry = newer.clone();
+    entry.snapshot.note.part = part;
 }
 
 /// Drops the snapshots of services that a project no longer has, unless they are the last of what another one mounts.

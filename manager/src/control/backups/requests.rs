@@ -171,6 +171,9 @@ impl ControlApi {
                 "damaged files must not replace others; use --salvage with --as NAME".into(),
             ));
         }
+        if options.restart && options.name.is_some() {
+            return Err(ControlError::Refused("a restore with --as needs no --restart: it replaces no data".into()));
+        }
 
         let wanted = options.node.as_deref().map(|node| self.node(node)).transpose()?.map(|node| node.id);
         let search = self.search(nodes, Some(name), options.from.as_deref()).await?;
@@ -192,10 +195,13 @@ impl ControlApi {
                 None => planner.in_place(choice.entries)?,
             };
             choice.warnings.extend(relevance::nested_data(tables, &parts));
+            choice.warnings.extend(parts.iter().find_map(|restored| destination::unsuitable_node(tables, restored)));
 
             let subject = list(parts.iter().map(|restored| restored.snapshot.note.part.name()));
             let targets = parts.iter().map(|restored| restored.target.clone()).collect();
-            let job = jobs::new(subject, targets, BackupWork::Restore { parts, salvages: options.salvage, omission });
+            let work =
+                BackupWork::Restore { parts, salvages: options.salvage, omission, restarts_users: options.restart };
+            let job = jobs::new(subject, targets, work);
             Ok(vec![BackupJob { warnings: choice.warnings, ..job }])
         })
         .await

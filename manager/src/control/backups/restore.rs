@@ -10,19 +10,25 @@ use hoist_proto::{
         backup_step::{DownloadSnapshot, InstallDownloads, InstalledData},
     },
 };
-use hoist_store::{StoreError, Tx};
+use hoist_store::{StoreError, Tables, Tx};
 use hoist_toolbox::chain;
+use tokio::time::Instant;
 
 use super::{
     destination::{check_no_remote_writer, check_not_returned, owner_tasks, volumes_elsewhere},
     jobs,
     runner::{JobRun, RETRY_DELAY, abandonment},
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older},
+    stopping::stoppable_users,
     subject::list,
 };
 use crate::{
     claims,
-    control::replaced_copies::{note_holder, note_restored_volume},
+    control::{
+        ControlError,
+        replaced_copies::{note_holder, note_restored_volume},
+    },
+    tasks,
 };
 
 impl<N: BackupNodes> JobRun<'_, N> {
@@ -46,6 +52,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
                 snapshot: restored.snapshot.id.clone(),
                 destination: Some(restored.destination.clone()),
                 salvages,
+                stopped_later: self.view(|tables| containers_to_stop(tables, &self.job)),
             };
             if let Some(damage) = self.session.ask(&restored.node, call, STALL_TIMEOUT).await? {
                 self.warn(vec![format!("some files are missing or have gaps: {damage}")]).await?;
@@ -60,6 +67,13 @@ impl<N: BackupNodes> JobRun<'_, N> {
             for restored in parts {
                 check_no_remote_writer(tx, restored)?;
                 check_not_returned(tx, restored)?;
+            }
+            if let Some(task) = tasks::unfinished_one_shot(tx, &ids_to_stop(tx, job)) {
+                let why = format!(
+                    "nothing was restored, because container {} has yet to complete; try again then",
+                    task.name
+                );
+                return Err(ControlError::Conflict(why).into());
             }
 
             let sources: BTreeSet<&String> = parts.iter().map(|restored| &restored.destination.source).collect();
@@ -76,6 +90,8 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
     /// Ends the job. It fails only if that cannot be recorded.
     pub(super) async fn install(&self) -> Result<(), JobError> {
+        self.stop_users().await;
+
         let mut by_node: BTreeMap<&NodeId, Vec<&RestoredPart>> = BTreeMap::new();
         for restored in self.job.restored_parts() {
             by_node.entry(&restored.node).or_default().push(restored);
@@ -110,6 +126,22 @@ impl<N: BackupNodes> JobRun<'_, N> {
         .await
     }
 
+    /// A failure is only logged: a node refuses to replace data that is still in use, and that refusal ends the job.
+    async fn stop_users(&self) {
+        let deadline = Instant::now() + STALL_TIMEOUT;
+        let job = &self.job;
+        let stopping = self.stop_tasks(BackupPhase::Installing, deadline, |tables| ids_to_stop(tables, job));
+
+        let outcome = tokio::select! {
+            biased;
+            outcome = stopping => outcome,
+            never = self.session.keep_alive() => match never {},
+        };
+        if let Err(error) = outcome {
+            tracing::warn!(%error, "the services of a restore have not stopped");
+        }
+    }
+
     /// Asks until the node answers or is removed, since it may have replaced the files without saying so.
     async fn install_on(&self, node: &NodeId, parts: &[&RestoredPart]) -> Result<InstalledData, JobError> {
         if self.view(|tables| is_older(tables, node)) {
@@ -141,6 +173,25 @@ impl<N: BackupNodes> JobRun<'_, N> {
         }
         Ok(installed)
     }
+}
+
+/// Returns the tasks that a restore with `--restart` has yet to stop.
+pub(super) fn users_to_stop<'a>(tables: &'a Tables, job: &'a BackupJob) -> Vec<&'a Task> {
+    let BackupWork::Restore { parts, restarts_users: true, .. } = &job.work else { return Vec::new() };
+
+    let users_of = |restored: &'a RestoredPart| {
+        stoppable_users(tables, &restored.snapshot.note.part, &restored.node, &restored.destination.source)
+    };
+    parts.iter().filter(|restored| restored.is_in_place).flat_map(users_of).collect()
+}
+
+fn containers_to_stop(tables: &Tables, job: &BackupJob) -> Option<Vec<String>> {
+    let BackupWork::Restore { restarts_users: true, .. } = job.work else { return None };
+    Some(users_to_stop(tables, job).iter().filter_map(|task| task.status.container_id.clone()).collect())
+}
+
+fn ids_to_stop(tables: &Tables, job: &BackupJob) -> Vec<TaskId> {
+    users_to_stop(tables, job).iter().map(|task| task.id.clone()).collect()
 }
 
 /// Makes the services go where their data is now.

@@ -2,10 +2,11 @@
 
 use hoist_proto::{
     label,
-    spec::{BackupJob, BackupPart, BackupWork, DataKind, MountKind, ProjectRole, RestoredPart},
+    spec::{BackupJob, BackupPart, BackupWork, DataKind, MountKind, ProjectRole, RestoredPart, Task},
 };
 use hoist_store::Tables;
 
+use super::restore::users_to_stop;
 use crate::control::{
     ControlApi, ControlError,
     confine::{FoundObjects, Review},
@@ -47,6 +48,14 @@ impl ControlApi {
                 "{} may not have this {}: it needs the role deploy in each project that has written the data",
                 rights.user,
                 job.work.noun()
+            )));
+        }
+
+        let is_foreign = |task: &&Task| !self.may(ProjectRole::Deploy, task.project.as_deref());
+        if users_to_stop(tables, job).iter().any(is_foreign) {
+            return Err(ControlError::Forbidden(format!(
+                "{} may not use --restart: it needs the role deploy in each project that uses the data",
+                rights.user
             )));
         }
 
