@@ -11,7 +11,7 @@ use super::{ControlApi, ControlError, limits, notifications::change_automation};
 use crate::{
     hash::spec_hash,
     jobs, revisions,
-    tasks::{distinguish_release, update_config, with_rollback},
+    tasks::{distinguish_release, release::rollback_target, update_config, with_rollback},
 };
 
 impl ControlApi {
@@ -39,7 +39,7 @@ impl ControlApi {
             service.spec.task.renew_anon_volumes = false;
             let mut previous = service.spec.clone();
             previous.task.image = baseline.image_of(&there.spec.name);
-            service.previous = Some(Box::new(previous));
+            service.previous = rollback_target(tx, &there, previous);
             service.spec.update = Some(with_rollback(update_config(&there)));
             (service.spec.task.container.image, service.spec.task.image) = (name.to_owned(), Some(image.clone()));
             service.spec.task.force_update += 1;

@@ -384,7 +384,7 @@ pub(super) fn changed(
     }
 
     if there.previous.is_none() || !crate::tasks::release::is_unproven(tx, there) {
-        service.previous = Some(Box::new(there.spec.clone()));
+        service.previous = crate::tasks::release::rollback_target(tx, there, there.spec.clone());
     }
     // A paused update continues when the service is written again.
     let unfinished = there.update.as_ref().is_some_and(|update| update.completed.is_none());

@@ -25,7 +25,7 @@ pub(super) fn find(
 ) -> Option<String> {
     let of_tasks = failed_tasks(context, service, slots, config);
     // An update that cannot begin needs no pause, and goes on once the obstacle is gone.
-    if of_tasks.is_some() || config.failure_action != FailureAction::Rollback {
+    if of_tasks.is_some() || !release::may_be_rolled_back(service) {
         return of_tasks;
     }
 

@@ -3,11 +3,12 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use hoist_convert::pre_start;
 use hoist_proto::spec::{
     ClaimScope, DependencyCondition, ExclusiveTasks, FailureAction, HealthState, NetworkMode, Service,
-    ServiceDependency, ServiceLifecycle, Task, TaskState, UpdateConfig, UpdateState,
+    ServiceDependency, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateConfig, UpdateState,
 };
-use hoist_store::Tables;
+use hoist_store::{RecordIndex, Tables};
 
 use super::{
     DependencyState, container_name, dependency_state, is_on_one_machine, is_unreachable, may_start, update_config,
@@ -37,12 +38,39 @@ pub(crate) fn is_rolled_back(service: &Service) -> bool {
     matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
 }
 
+/// Whether this is a `pre_start` step of a service that was rolled back. It has the command of the release that failed.
+pub(crate) fn is_step_of_rolled_back(tables: &Tables, step: &Service) -> bool {
+    let Some((origin, owner)) = step.spec.compose.as_ref().zip(pre_start::owner(step)) else { return false };
+    let is_owner = |other: &Service| other.spec.compose.as_ref().is_some_and(|other| other.service == *owner);
+
+    let mut project = tables.services().by(RecordIndex::Project, &origin.project);
+    project.any(|other| is_owner(other) && is_rolled_back(other))
+}
+
 /// Whether a routed release has not taken over yet, so that the next one must not be rolled back to it.
 pub(crate) fn is_unproven(tables: &Tables, service: &Service) -> bool {
     let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
     is_routed(service)
         && is_updating(service)
         && wanted.any(|task| task.spec_hash != service.spec_hash || !task.status.is_serving())
+}
+
+/// Returns what a service keeps as its previous definition when `definition`, its present one, is replaced.
+///
+/// A rollback does not wait for dependencies, so it must not return to a first release that they have kept from starting:
+/// that would run without its migration.
+pub(crate) fn rollback_target(tables: &Tables, service: &Service, definition: ServiceSpec) -> Option<Box<ServiceSpec>> {
+    let state = service.update.as_ref().map(|update| update.state);
+    let is_first =
+        service.previous.is_none() && matches!(state, None | Some(UpdateState::Updating | UpdateState::Paused));
+    let has_started = tables.tasks_of(&service.id).any(|task| has_run(task));
+
+    let is_held_back = is_first && !has_started && !may_start(tables, service);
+    (!is_held_back).then(|| Box::new(definition))
+}
+
+pub(crate) fn has_run(task: &Task) -> bool {
+    task.status.running_since.is_some() || task.status.state == TaskState::Complete
 }
 
 /// Whether a task fails to do its work. One with a route does so too if it exits with 0, or its hook has failed.

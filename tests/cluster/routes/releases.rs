@@ -117,6 +117,44 @@ fn a_service_starts_again_after_its_migration_was_rolled_back() {
 }
 
 #[test]
+fn no_rollback_starts_a_first_release_whose_migration_has_failed() {
+    for shop in [ShopLab::new(1, 0), one_machine()] {
+        let file = |release: &str, program: &str| {
+            let migrate = format!("  migrate: {{image: busybox, command: '{program} {release}'}}\n");
+            web(release, "", &["depends_on: {migrate: {condition: service_completed_successfully}}"]) + &migrate
+        };
+
+        for release in ["one", "two", "three"] {
+            let messages = shop.up(&file(release, "false")).fails(1);
+            assert!(messages.contains("exit 1") && !messages.contains("rolled back"), "{messages}");
+        }
+        assert_eq!(shop.m1("ps -q").ok(), "");
+
+        shop.up(&file("four", "true")).ok();
+        assert_serves(&shop, "four");
+        assert_rolled_back(&shop.up(&file("five", "false")), "exit 1");
+        assert_serves(&shop, "four");
+    }
+}
+
+#[test]
+fn scaling_after_a_rollback_runs_nothing_of_the_failed_release() {
+    for shop in [ShopLab::new(1, 0), one_machine()] {
+        let step = |program: &str| format!("pre_start: [{{command: [{program}]}}]");
+        let failed_runs = || shop.m1("inspect -f {{.State.StartedAt}} $(hoist ps -aq -f exited=1)").ok();
+        shop.up(&web("one", "", &[&step("/bin/true")])).ok();
+        assert_rolled_back(&shop.up(&web("two", "", &[&step("/bin/false")])), "exit 1");
+        let before = failed_runs();
+
+        shop.m1("compose scale web=2").ok();
+
+        assert_eq!(shop.m1("compose ps -q web").ok().lines().count(), 2);
+        assert_serves(&shop, "one");
+        assert_eq!(failed_runs(), before);
+    }
+}
+
+#[test]
 fn restarts_and_scaling_down_finish_their_requests() {
     let shop = ShopLab::new(1, 1);
     let file = |version: u32| {

@@ -58,16 +58,9 @@ fn is_settled_step(tables: &Tables, step: &Service) -> bool {
     let wanted: Vec<_> = tables.tasks_of(&step.id).filter(|task| task.desired <= TaskState::Running).collect();
 
     let has_succeeded = |task: &Task| task.status.state == TaskState::Complete && task.spec_hash == step.spec_hash;
-    let is_withdrawn = |task: &Task| task.status.state != TaskState::Running && is_step_of_rolled_back(tables, step);
+    let is_withdrawn =
+        |task: &Task| task.status.state != TaskState::Running && release::is_step_of_rolled_back(tables, step);
     !wanted.is_empty() && wanted.iter().all(|task| has_succeeded(task) || is_withdrawn(task))
-}
-
-fn is_step_of_rolled_back(tables: &Tables, step: &Service) -> bool {
-    let Some((origin, owner)) = step.spec.compose.as_ref().zip(pre_start::owner(step)) else { return false };
-    let is_owner = |other: &Service| other.spec.compose.as_ref().is_some_and(|other| other.service == *owner);
-
-    let mut project = tables.services().by(RecordIndex::Project, &origin.project);
-    project.any(|other| is_owner(other) && crate::tasks::release::is_rolled_back(other))
 }
 
 impl ControlApi {

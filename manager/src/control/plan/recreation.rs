@@ -12,7 +12,10 @@ use super::{
     ProjectPlanner, existing,
     service::{MOUNTED_IMAGE_PREFIX, slots},
 };
-use crate::{hash::spec_hash, tasks::is_on_one_machine};
+use crate::{
+    hash::spec_hash,
+    tasks::{is_on_one_machine, release},
+};
 
 /// Which of a service's containers stay, and why the others are recreated.
 pub(super) struct Replacement {
@@ -65,8 +68,10 @@ pub(super) fn without_recreating(
         return if is_changed { Replacement { kept: BTreeSet::new(), cause: None } } else { all };
     }
 
-    // With `undo_data`, a new release must not write to the data before that has been saved.
+    // With `undo_data`, a new release must not write to the data before that has been saved. After a rollback, the
+    // file may still describe the release that has failed.
     let can_mix = is_on_one_machine(planner.tables, spec)
+        && !release::is_rolled_back(there)
         && tasks.values().all(|task| planner.known.container_of(task).is_some())
         && !spec.follow.as_ref().is_some_and(|policy| policy.undoes_data);
     let grows = slots(spec.mode) > slots(there.spec.mode);

@@ -24,7 +24,10 @@ use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
     protocol_version, routes,
-    tasks::{distinguish_release, is_on_one_machine, newest_by_slot, release::is_unproven},
+    tasks::{
+        distinguish_release, is_on_one_machine, newest_by_slot,
+        release::{has_run, is_step_of_rolled_back, is_unproven, rollback_target},
+    },
 };
 
 const HTTP_PORT: u16 = 80;
@@ -62,6 +65,10 @@ pub(super) fn plan(
     limits::check_tasks(planner.tables, specs.iter())?;
     undo_data::check(planner.tables, &specs)?;
     for (wanted, mut spec) in desired.services.iter().zip(specs) {
+        if is_withdrawn(planner, &spec) {
+            continue;
+        }
+
         spec.task.networks = wanted.networks.iter().filter_map(|key| networks.get(key).cloned()).collect();
         spec.task.volumes = wanted.volumes.iter().filter_map(|key| volumes.get(key).cloned()).collect();
         super::volumes::keep_mounted(planner, wanted, &mut spec);
@@ -88,6 +95,12 @@ pub(super) fn plan(
         hashes.insert(wanted.key.clone(), service.spec_hash);
     }
     Ok(())
+}
+
+/// Whether this is the `pre_start` step of a failed release that the request does not deploy again, as `scale` does not.
+fn is_withdrawn(planner: &ProjectPlanner<'_>, spec: &ServiceSpec) -> bool {
+    let there = planner.tables.services().named(&spec.name);
+    planner.options.no_recreate && there.is_some_and(|step| is_step_of_rolled_back(planner.tables, step))
 }
 
 /// Gives an autoscaled service the number of replicas that it has now, within its new bounds.
@@ -318,7 +331,7 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     if changed {
         undo_data::note_image(planner, &mut spec);
         if there.previous.is_none() || is_worth_returning_to(planner, &there) {
-            service.previous = Some(Box::new(with_exact_image(&there.spec, &tasks)));
+            service.previous = rollback_target(planner.tables, &there, with_exact_image(&there.spec, &tasks));
         }
         service.update = replaces_all.then(|| UpdateStatus {
             state: UpdateState::Updating,
@@ -360,12 +373,11 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
 
 /// A rollback passes over a release that has failed, or that is replaced before any of its tasks has worked.
 fn is_worth_returning_to(planner: &ProjectPlanner<'_>, release: &Service) -> bool {
-    let has_worked = |task: &Task| task.status.running_since.is_some() || task.status.state == TaskState::Complete;
     let mut tasks = planner.tables.tasks_of(&release.id).filter(|task| task.spec_hash == release.spec_hash);
 
     match release.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Paused) => false,
-        Some(UpdateState::Updating) => tasks.any(|task| has_worked(task)) && !is_unproven(planner.tables, release),
+        Some(UpdateState::Updating) => tasks.any(|task| has_run(task)) && !is_unproven(planner.tables, release),
         _ => true,
     }
 }
