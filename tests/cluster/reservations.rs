@@ -1,6 +1,6 @@
 //! Services that reserve CPUs or GPUs on nodes that the queue keeps full.
 
-use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
+use crate::support::{shop::ShopLab, wait_until};
 
 /// Returns a part of a node's CPUs.
 fn cpus(shop: &ShopLab, quarters: u32) -> f64 {
@@ -23,11 +23,6 @@ services:
     deploy: {{resources: {{reservations: {{cpus: '{cpus}'}}}}}}
 "
     )
-}
-
-fn one_node_with_gpus(count: u32) -> ShopLab {
-    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": count } } });
-    ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "0"]))
 }
 
 fn running_jobs(shop: &ShopLab) -> Vec<String> {
@@ -94,7 +89,7 @@ fn a_volume_leaves_a_drained_node_when_jobs_have_ended_one_by_one() {
 
 #[test]
 fn a_service_collects_the_gpus_of_jobs_that_end_one_by_one() {
-    let shop = one_node_with_gpus(3);
+    let shop = ShopLab::with_gpus(3);
     shop.m1("job submit --array 1-9 --gpus 1 --cpus 0.1 --grace 1s busybox sleep 900").ok();
     assert!(wait_until(|| running_jobs(&shop).len() == 3));
 
@@ -107,7 +102,7 @@ fn a_service_collects_the_gpus_of_jobs_that_end_one_by_one() {
 
 #[test]
 fn a_rollback_does_not_wait_for_a_replica_that_has_lost_its_room_to_a_job() {
-    let shop = one_node_with_gpus(2);
+    let shop = ShopLab::with_gpus(2);
     let file = |page, replicas: u32| {
         web(page, 0.1).replace("deploy: {", &format!("gpus: [{{count: 1}}]\n    deploy: {{replicas: {replicas}, "))
     };

@@ -33,6 +33,12 @@ impl ShopLab {
         Self::in_lab(TestLab::up(&["--managers", &managers.to_string(), "--workers", &workers.to_string()]))
     }
 
+    /// Starts one manager that has this many GPUs.
+    pub fn with_gpus(count: u32) -> Self {
+        let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": count } } });
+        Self::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "0"]))
+    }
+
     pub fn in_lab(lab: TestLab) -> Self {
         let shop = Self(lab);
         busybox_tar(&shop.path().join("root.tar"));

@@ -17,7 +17,10 @@ use axum::{
 use hoist_manager::control::ControlApi;
 use hoist_proto::{
     label,
-    spec::{ContainerSpec, ProjectGrant, ProjectRole, ResourceKind, UserRights, repository_project},
+    spec::{
+        ContainerSpec, ProjectGrant, ProjectRole, ResourceKind, ServiceQueueSettings, Task, UserRights,
+        repository_project,
+    },
 };
 use hoist_timeline::Entry;
 use hoist_toolbox::json;
@@ -185,9 +188,14 @@ struct FoundContainer {
     id: String,
     /// As its user has defined it, without what the node has added.
     spec: ContainerSpec,
+    queue: Option<Box<ServiceQueueSettings>>,
 }
 
 impl FoundContainer {
+    fn of_task(id: String, task: &Task) -> Self {
+        Self { id, spec: task.spec.container.clone(), queue: task.spec.queue.clone() }
+    }
+
     /// The labels of the definition count, and not those that the container has from its image.
     fn project(&self) -> Option<String> {
         self.spec.labels.get(label::PROJECT).filter(|_| !self.spec.labels.contains_key(label::JOB)).cloned()
@@ -197,14 +205,16 @@ impl FoundContainer {
 async fn find_container(state: &ApiState, control: &ControlApi, name: &str) -> Option<FoundContainer> {
     let Ok(container) = state.engine.inspect(name).await else {
         let task = proxy::remote_task(state, name).await?;
-        return Some(FoundContainer { id: task.status.container_id.clone()?, spec: task.spec.container.clone() });
+        return Some(FoundContainer::of_task(task.status.container_id.clone()?, &task));
     };
 
     let id = container.id.to_string();
     let task = container.spec.labels.get(label::TASK).and_then(|task| control.task(task).ok());
     let task = task.filter(|task| task.adopted.is_none() && task.status.container_id.as_ref() == Some(&id));
-    let spec = task.map_or(container.spec, |task| task.spec.container.clone());
-    Some(FoundContainer { id, spec })
+    Some(match task {
+        Some(task) => FoundContainer::of_task(id, &task),
+        None => FoundContainer { id, spec: container.spec, queue: None },
+    })
 }
 
 /// Returns the full id and the project of a container on any node.
@@ -248,7 +258,7 @@ async fn locate_container(
         if is_privileged {
             return Err(forbidden(confinement.needs_trust("a privileged exec").0));
         }
-        control.check_within_rule(&confinement, &found.spec).await?;
+        control.check_within_rule(&confinement, &found.spec, found.queue.as_deref()).await?;
     }
 
     let Some(session) = session else { return Located::with_id(request, project, &found.id) };

@@ -1,7 +1,7 @@
 //! What a project may not ask for, and may not take from another.
 
 use super::{IDLE, RULES, Team};
-use crate::support::wait_until;
+use crate::support::{shop::ShopLab, wait_until};
 
 const TRUST: &str = "trusted: true in projects.shop";
 
@@ -200,4 +200,17 @@ fn queued_gpus_are_only_for_services_that_the_queue_charges() {
 
     assert!(!plan(charged).contains("of the access rules"));
     ci.is_refused("compose run llm true", "queued_gpus and gpus in projects.shop");
+}
+
+#[test]
+fn a_deployer_enters_a_container_with_queued_gpus_as_long_as_the_rule_grants_them() {
+    let team = Team::in_lab(ShopLab::with_gpus(1), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "queued_gpus: 1"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}], x-hoist-queue: {{user: ci}}}}}}")).ok();
+
+    ci.wait_for("compose exec -T llm echo inside", "inside");
+
+    team.set_rules(RULES);
+    ci.is_refused("compose exec -T llm true", "queued_gpus");
 }

@@ -47,7 +47,11 @@ impl Deref for Team {
 
 impl Team {
     fn new(managers: usize, workers: usize) -> Self {
-        let team = Self(ShopLab::new(managers, workers));
+        Self::in_lab(ShopLab::new(managers, workers), managers)
+    }
+
+    fn in_lab(lab: ShopLab, managers: usize) -> Self {
+        let team = Self(lab);
         for number in 2..=managers {
             team.at(&format!("m{number}"), "import root.tar busybox").ok();
         }

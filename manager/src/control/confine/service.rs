@@ -17,6 +17,11 @@ pub(super) fn gpus_of(container: &ContainerSpec) -> u64 {
     container.resources.all_requests().iter().filter_map(gpus_in).fold(0, u64::saturating_add)
 }
 
+/// Returns whether the queue counts a service's GPUs against a user's quota, which `queued_gpus` requires.
+pub(super) fn is_charged(queue: Option<&ServiceQueueSettings>) -> bool {
+    queue.is_some_and(|queue| queue.user.is_some())
+}
+
 impl<'a> Review<'a> {
     /// Checks the planned services, and what they have together with the project's others.
     pub(in crate::control) fn planned_services(&mut self) {
@@ -213,9 +218,9 @@ impl<'a> Review<'a> {
         };
 
         let most_gpus = |spec: &ServiceSpec| gpus_of(&spec.task.container).saturating_mul(most_tasks(spec));
-        let is_charged = |spec: &&ServiceSpec| spec.task.queue.as_ref().is_some_and(|queue| queue.user.is_some());
+        let in_queue = self.services().filter(|spec| is_charged(spec.task.queue.as_deref()));
         let all = self.services().map(most_gpus).fold(of_others, u64::saturating_add);
-        let charged = self.services().filter(is_charged).map(most_gpus).fold(0, u64::saturating_add);
+        let charged = in_queue.map(most_gpus).fold(0, u64::saturating_add);
 
         let limits = &self.confinement.limits;
         let wanted = all - charged.min(limits.queued_gpus.into());

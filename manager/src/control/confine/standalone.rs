@@ -3,14 +3,15 @@
 use hoist_proto::{
     label,
     spec::{
-        Confinement, ContainerSpec, FileContent, Mount, NetworkSpec, ResourceKind, Resources, Route, Ulimit, VolumeSpec,
+        Confinement, ContainerSpec, FileContent, Mount, NetworkSpec, ResourceKind, Resources, Route,
+        ServiceQueueSettings, Ulimit, VolumeSpec,
     },
 };
 
 use super::{
     FoundObjects, Review,
     objects::{Owner, owner},
-    service::gpus_of,
+    service::{gpus_of, is_charged},
 };
 use crate::control::{ControlApi, ControlError};
 
@@ -91,15 +92,26 @@ impl ControlApi {
         Ok(shared)
     }
 
-    /// Refuses to enter a container that has more than the user may ask for.
+    /// Refuses to enter a container that has more than the user may ask for. `queue` is that of the container's task.
     #[hoist_toolbox::boxed]
-    pub async fn check_within_rule(&self, confinement: &Confinement, spec: &ContainerSpec) -> Result<(), ControlError> {
+    pub async fn check_within_rule(
+        &self,
+        confinement: &Confinement,
+        spec: &ContainerSpec,
+        queue: Option<&ServiceQueueSettings>,
+    ) -> Result<(), ControlError> {
+        let limits = &confinement.limits;
+        let (key, allowed_gpus) = match is_charged(queue) {
+            true => ("queued_gpus", limits.gpus.saturating_add(limits.queued_gpus)),
+            false => ("gpus", limits.gpus),
+        };
+
         let found = self.find_objects(objects_of(spec).collect()).await;
         self.review(confinement, &found, |review| {
             review.subject = "the container exceeds the project's rule".to_owned();
             review.container(spec);
-            if gpus_of(spec) > confinement.limits.gpus.into() {
-                review.needs_listing("its number of GPUs", "gpus", "a higher one");
+            if gpus_of(spec) > allowed_gpus.into() {
+                review.needs_listing("its number of GPUs", key, "a higher one");
             }
         })
     }
