@@ -28,7 +28,10 @@ jobs:
         with:
           persist-credentials: false
       # A newer clippy has further lints.
-      - run: rustup toolchain install 1.95.0 --profile default && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile default && rustup default 1.100.1
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: cargo install --locked cargo-nextest
       - name: Remove the runner's Docker, whose packages conflict with those of the tests
         run: sudo apt-get purge -y '?installed ?name("^(docker-|moby-|containerd)")'

@@ -99,7 +99,7 @@ pub fn parse_timestamp(text: &str, name: &str, now: Timestamp) -> Result<Timesta
         return Ok(moment);
     }
     if let Ok(civil) = text.parse::<jiff::civil::DateTime>() {
-        return civil.to_zoned(jiff::tz::TimeZone::UTC).map(|zoned| zoned.timestamp()).map_err(|_| fail());
+        return civil.to_zoned_datetime(jiff::tz::TimeZone::UTC).map(|zoned| zoned.timestamp()).map_err(|_| fail());
     }
     let back = unit::parse_duration(text).map_err(|_| fail())?;
     let back = jiff::SignedDuration::try_from(back).map_err(|_| fail())?;

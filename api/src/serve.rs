@@ -262,7 +262,7 @@ mod tests {
         for _ in 0..2 {
             let answer = answer_to(&mut kept, b"GET /x HTTP/1.1\r\nHost: x\r\n\r\n").await;
             assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
-            tokio::time::sleep(Duration::from_secs(3600)).await;
+            tokio::time::sleep(Duration::from_hours(1)).await;
         }
     }
 

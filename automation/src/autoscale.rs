@@ -19,7 +19,7 @@ use crate::Leader;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// A service has as many replicas as it has needed at any time in this period.
-const SCALE_DOWN_DELAY: Duration = Duration::from_secs(300);
+const SCALE_DOWN_DELAY: Duration = Duration::from_mins(5);
 /// A load within this fraction of the target changes nothing.
 const TOLERANCE: f64 = 0.1;
 /// Replicas that use this fraction of their limit may need any number of CPUs more.

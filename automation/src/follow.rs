@@ -18,14 +18,14 @@ use hoist_proto::{
 use crate::Leader;
 
 /// How often a service without a schedule is checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 /// The pause after a failed check. It doubles with each further failure, up to [`CHECK_INTERVAL`].
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long after its scheduled time a repeated check may still apply an image.
-const SCHEDULE_WINDOW: Duration = Duration::from_secs(3600);
+const SCHEDULE_WINDOW: Duration = Duration::from_hours(1);
 /// Services are checked one after the other, so a registry that hangs must not hold up the rest for ever.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
-const PULL_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
+const PULL_TIMEOUT: Duration = Duration::from_hours(3);
 const TICK: Duration = Duration::from_secs(1);
 /// The newest tag may be too young while an earlier one is old enough, so several are watched.
 const MAX_WATCHED_TAGS: usize = 5;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hoist_proto::{clock::Timestamp, spec::Job, unit::format_duration};
 
 /// How long before the time limit the warnings come, the last one first. None comes in the first half of the time.
-const TIME_LIMIT_WARNINGS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(600)];
+const TIME_LIMIT_WARNINGS: [Duration; 2] = [Duration::from_secs(60), Duration::from_mins(10)];
 
 /// A warning. Equal ones are only shown once.
 #[derive(Debug, Clone, PartialEq, Eq)]

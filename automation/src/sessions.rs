@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest and the longest time between two readings.
 const SAMPLE_INTERVALS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 /// The owner is warned a quarter of the idle time before the stop, but at most this long.
-const MAX_WARNING_TIME: Duration = Duration::from_secs(300);
+const MAX_WARNING_TIME: Duration = Duration::from_mins(5);
 /// An editor or a notebook that is merely open stays below these.
 const ACTIVE_CPUS: f64 = 0.05;
 const ACTIVE_DEVICES: f64 = 0.01;

@@ -123,6 +123,21 @@ fn many_unindented_closing_brackets_load() {
 }
 
 #[test]
+fn text_that_a_strict_parser_refuses_still_loads() {
+    let values = [
+        ("\"\x1b[1m\"", serde_json::json!("\x1b[1m")),
+        ("a # twice encoded: \u{e2}\u{80}\u{99}", serde_json::json!("a")),
+        ("[echo, a, >, b]", serde_json::json!(["echo", "a", ">", "b"])),
+        ("\n  - \"a\n  b\"", serde_json::json!(["a b"])),
+    ];
+
+    for (written, value) in values {
+        let project = load(&format!("name: p\nservices:\n  web: {{image: x}}\nx-value: {written}\n")).unwrap();
+        assert_eq!(project.extensions.get("x-value"), Some(&value), "{written}");
+    }
+}
+
+#[test]
 fn invalid_service_fails_the_load_only_when_it_is_needed() {
     let text = "name: p\nservices:\n  web: {image: x}\n  other: {image: x, volumes: [workspace], mem_limit: 512}\n  \
                 last: {image: x, depends_on: [other]}\n";

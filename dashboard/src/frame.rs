@@ -133,7 +133,7 @@ impl DashboardApp {
             host: &facts.host_name,
             menu,
             notices: session.notices(),
-            zone: self.state.now().to_zoned(jiff::tz::TimeZone::system()).strftime("%Z").to_string(),
+            zone: self.state.now().to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%Z").to_string(),
         };
         Ok(Html(render(&frame)).into_response())
     }

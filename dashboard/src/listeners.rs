@@ -81,7 +81,7 @@ pub fn acceptor(certificate: &str, key: &str) -> Result<TlsAcceptor, ApiError> {
         .and_then(Iterator::collect)
         .map_err(|error| invalid(certificate, &error))?;
     let private = PrivateKeyDer::from_pem_file(key).map_err(|error| invalid(key, &error))?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(hoist_toolbox::tls::crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| ApiError::internal(error.to_string()))?
         .with_no_client_auth()

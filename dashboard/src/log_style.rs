@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde_json::{Map, Value};
 
-use crate::text::{StyledSpan, boundary, plain};
+use crate::text::{StyledSpan, plain};
 
 /// Longer lines are shortened; the download has them whole.
 const MAX_LINE_BYTES: usize = 4000;
@@ -62,7 +62,7 @@ pub fn readable(pieces: &[StyledSpan]) -> Vec<StyledSpan> {
     let (mut room, mut shown) = (MAX_LINE_BYTES, Vec::new());
     for piece in styled {
         if piece.text.len() > room {
-            shown.extend([span(&piece.class, &piece.text[..boundary(&piece.text, room)]), span("dim", " …")]);
+            shown.extend([span(&piece.class, &piece.text[..piece.text.floor_char_boundary(room)]), span("dim", " …")]);
             break;
         }
         room -= piece.text.len();

@@ -16,7 +16,7 @@ use crate::users::DashboardRole;
 
 /// How long a sign-in link is valid, and how long a session lasts.
 const SIGN_IN_LINK_TTL: Duration = Duration::from_secs(60);
-pub const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_TTL: Duration = Duration::from_hours(12);
 
 /// The hash of a secret.
 type SecretHash = [u8; 32];

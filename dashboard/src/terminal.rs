@@ -38,7 +38,7 @@ pub use socket::socket;
 /// The maximum number of open terminals across all sessions.
 const MAX_TERMINALS: usize = 32;
 /// A terminal without a viewer is closed after this time.
-const TERMINAL_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const TERMINAL_IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a page's connection ticket is valid.
 const TICKET_TTL: Duration = Duration::from_secs(30);
 /// The capacity of the input queue for a process that is not reading.

@@ -141,14 +141,14 @@ fn colour_code(text: &str) -> Option<usize> {
 /// Returns a time of the last day as `13:05:09`, an earlier one as `Dec 20 13:05`, in the machine's time zone.
 pub fn short_time(time: Timestamp, now: Timestamp) -> String {
     let zone = TimeZone::system();
-    let (local, today) = (time.to_zoned(zone.clone()), now.to_zoned(zone));
+    let (local, today) = (time.to_zoned_datetime(zone.clone()), now.to_zoned_datetime(zone));
     let form = if local.date() == today.date() { "%H:%M:%S" } else { "%b %d %H:%M" };
     local.strftime(form).to_string()
 }
 
 /// Returns a time with its date and its offset from UTC.
 pub fn exact(time: Timestamp) -> String {
-    time.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S %:z").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S %:z").to_string()
 }
 
 /// Returns how long ago something was, for the middle of a sentence: `3 minutes`, `about an hour`.
@@ -158,11 +158,6 @@ pub fn age(since: Timestamp, now: Timestamp) -> String {
         first.make_ascii_lowercase();
     }
     age
-}
-
-/// Returns the last boundary between characters at or before a byte.
-pub fn boundary(text: &str, at: usize) -> usize {
-    (0..=at.min(text.len())).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0)
 }
 
 /// Capitalizes the first letter.

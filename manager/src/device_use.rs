@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// The minimum measured time over which the current usage is averaged.
 const USAGE_WINDOW_MILLIS: u64 = 4_000;
 /// A task that was not reported for this long is forgotten; its usage was stored long ago.
-const USAGE_RETENTION: Duration = Duration::from_secs(600);
+const USAGE_RETENTION: Duration = Duration::from_mins(10);
 
 /// The usage by task. Clones share the same state.
 #[derive(Debug, Clone, Default)]

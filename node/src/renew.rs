@@ -19,7 +19,7 @@ const LEADER_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The part of a certificate's lifetime after which it is renewed.
 const RENEWAL_LIFETIME_FRACTION: f64 = 0.6;
 /// Certificates become valid this much earlier than they are issued, because clocks differ.
-const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_hours(1);
 
 /// Calls the leader. Tries the known managers until one of them is the leader, for at most `patience`.
 pub async fn call_leader<R, F>(

@@ -12,7 +12,7 @@ pub use jiff::Timestamp;
 
 /// A schedule waits for a clock that was set back by up to this much, so that nothing runs twice. Beyond it, the times that
 /// it has stored were wrong, and it begins again.
-pub const MAX_CLOCK_CORRECTION: Duration = Duration::from_secs(3 * 3600);
+pub const MAX_CLOCK_CORRECTION: Duration = Duration::from_hours(3);
 
 /// Returns whether a stored pause, which takes at most `longest`, is still going on. An end that is further away was
 /// written by a clock that was ahead, and counts as long past.

@@ -175,67 +175,151 @@ macro_rules! id_type {
 
 id_type!(
     /// A container of one node's engine.
-    ContainerId, "container", "64 lower-case hexadecimal digits", Hex64);
+    ContainerId,
+    "container",
+    "64 lower-case hexadecimal digits",
+    Hex64
+);
 id_type!(
     /// A process that was started in a running container, in addition to its first one.
-    ExecId, "exec", "64 lower-case hexadecimal digits", Hex64);
+    ExecId,
+    "exec",
+    "64 lower-case hexadecimal digits",
+    Hex64
+);
 id_type!(
     /// A network, in the engine and in the cluster alike.
-    NetworkId, "network", "64 lower-case hexadecimal digits", Hex64);
+    NetworkId,
+    "network",
+    "64 lower-case hexadecimal digits",
+    Hex64
+);
 id_type!(
     /// A container's connection to a network.
-    EndpointId, "endpoint", "64 lower-case hexadecimal digits", Hex64);
+    EndpointId,
+    "endpoint",
+    "64 lower-case hexadecimal digits",
+    Hex64
+);
 id_type!(
     /// A service of the cluster.
-    ServiceId, "service", "25 digits and lower-case letters", Base36);
+    ServiceId,
+    "service",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// One instance of a service.
-    TaskId, "task", "25 digits and lower-case letters", Base36);
+    TaskId,
+    "task",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A machine of the cluster.
-    NodeId, "node", "25 digits and lower-case letters", Base36);
+    NodeId,
+    "node",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A cluster.
-    ClusterId, "cluster", "25 digits and lower-case letters", Base36);
+    ClusterId,
+    "cluster",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A secret's record.
-    SecretId, "secret", "25 digits and lower-case letters", Base36);
+    SecretId,
+    "secret",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A config's record.
-    ConfigId, "config", "25 digits and lower-case letters", Base36);
+    ConfigId,
+    "config",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A volume's record in the cluster.
-    VolumeId, "volume", "25 digits and lower-case letters", Base36);
+    VolumeId,
+    "volume",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// The managers' record of a claim.
-    ClaimId, "claim", "25 digits and lower-case letters", Base36);
+    ClaimId,
+    "claim",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A backup, restore, drill or check.
-    BackupJobId, "backup job", "25 digits and lower-case letters", Base36);
+    BackupJobId,
+    "backup job",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// The record of how such jobs have ended.
-    BackupReportId, "backup report", "25 digits and lower-case letters", Base36);
+    BackupReportId,
+    "backup report",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A user's token. The id is no secret.
-    TokenId, "token", "25 digits and lower-case letters", Base36);
+    TokenId,
+    "token",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// The record of a manifest in the cluster's registry.
-    ManifestId, "manifest", "25 digits and lower-case letters", Base36);
+    ManifestId,
+    "manifest",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A queued, running or finished job.
-    JobId, "job", "25 digits and lower-case letters", Base36);
+    JobId,
+    "job",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A container's connection to a network of the cluster, when the container does not belong to a task.
-    AttachmentId, "attachment", "25 digits and lower-case letters", Base36);
+    AttachmentId,
+    "attachment",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// The certificate of a routed host.
-    CertificateId, "certificate", "25 digits and lower-case letters", Base36);
+    CertificateId,
+    "certificate",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// A revision of a project.
-    RevisionId, "revision", "25 digits and lower-case letters", Base36);
+    RevisionId,
+    "revision",
+    "25 digits and lower-case letters",
+    Base36
+);
 id_type!(
     /// One agent's session with a dispatcher.
-    SessionId, "session", "25 digits and lower-case letters", Base36);
+    SessionId,
+    "session",
+    "25 digits and lower-case letters",
+    Base36
+);
 
 #[cfg(test)]
 mod tests {

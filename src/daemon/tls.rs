@@ -25,7 +25,7 @@ pub fn acceptor(settings: &DaemonSettings) -> Result<TlsAcceptor, DaemonError> {
     for certificate in certificates(&ca)? {
         authorities.add(certificate).map_err(|err| DaemonError::Tls(format!("{}: {err}", ca.display())))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = hoist_toolbox::tls::crypto_provider();
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider.clone())
         .build()
         .map_err(|err| DaemonError::Tls(format!("{}: {err}", ca.display())))?;

@@ -177,7 +177,8 @@ fn bollard_pushes_and_pulls_images() {
         let pull = query::CreateImageOptionsBuilder::new().from_image(&name).build();
         let _: Vec<_> = docker.create_image(Some(pull), None, None).try_collect().await.unwrap();
         for tag in ["1", "2"] {
-            let image = docker.inspect_image(&format!("{name}:{tag}")).await.unwrap();
+            let image =
+                docker.inspect_image(&format!("{name}:{tag}"), None::<query::InspectImageOptions>).await.unwrap();
             assert!(image.repo_digests.unwrap()[0].starts_with(&name));
         }
         let history = docker.image_history("busybox").await.unwrap();

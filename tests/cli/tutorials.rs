@@ -137,8 +137,8 @@ impl Shell<'_> {
     fn follow(mut self, page: &str) {
         let parts: Vec<&str> = page.split("```").collect();
         assert!(parts.len() > 2, "the page has no blocks");
-        for pair in parts.chunks_exact(2) {
-            let (text, (language, block)) = (pair[0], pair[1].split_once('\n').unwrap());
+        for &[text, fenced] in parts.as_chunks().0 {
+            let (language, block) = fenced.split_once('\n').unwrap();
             if language != "console" {
                 let name = text.trim_end().strip_suffix("`:").and_then(|text| text.rsplit('`').next());
                 let path = self.work.join(name.expect("the text names the file"));

@@ -421,8 +421,8 @@ fn ingress_network_can_be_created_manually_and_encrypted() {
     manager.hoist(&create).ok();
     assert!(wait_until(|| state().starts_with("Running")), "{}", state());
     is_called_by_both_families(&cluster);
-    for at in 0..2 {
-        let all = cluster.hosts[at].other("bridge", &["fdb", "show"]).stdout;
+    for host in &cluster.hosts[..2] {
+        let all = host.other("bridge", &["fdb", "show"]).stdout;
         assert!(all.contains("dst fd") && !all.contains("dst 10."), "to inner addresses only: {all}");
     }
     let held = manager.hoist(&["network", "rm", "mine"]).fails(1);

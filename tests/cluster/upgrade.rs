@@ -80,9 +80,8 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
         (0..3).for_each(|other| cluster.wait_for(other, 4, 3));
         let (label, node) = (format!("round={at}"), cluster.node_id(3));
         cluster.hosts[at].hoist(&["node", "update", "--label-add", &label, &node]).ok();
-        for other in 0..3 {
-            let read =
-                || cluster.hosts[other].hoist(&["node", "inspect", "-f", "{{.Spec.Labels.round}}", &node]).stdout;
+        for (other, host) in cluster.hosts[..3].iter().enumerate() {
+            let read = || host.hoist(&["node", "inspect", "-f", "{{.Spec.Labels.round}}", &node]).stdout;
             assert!(wait_until(|| read().trim() == at.to_string()), "host {other} reads {:?}", read());
         }
         // Create and remove tasks under leaders of both versions.

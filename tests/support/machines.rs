@@ -20,7 +20,7 @@ pub const GUARDED: &str = "fleet-guarded";
 pub const SUDO_PASSWORD: &str = "correct 'horse' $battery";
 
 /// An upgrade of five machines with a debug build takes minutes on busy CPUs.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
 
 const LAPTOP: &str = "laptop";
 const BOOT_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/machines.sh");

@@ -11,7 +11,7 @@
 //! - Users: [`ids`] are the user and group ids that this process can use, [`user_roots`] the directories of an ordinary
 //!   user's daemon, [`batch_job`] finds the process with which a user's job ends.
 //! - [`SYSTEM_DIRS`] are the directories that belong to the system.
-//! - [`blocking`] runs work that blocks. [`tls`] helps clients of TLS servers. [`CleanUp`] logs failed clean-up.
+//! - [`blocking`] runs work that blocks. [`tls`] has the cryptography of TLS. [`CleanUp`] logs failed clean-up.
 //! - [`credential_helper`] runs the programs that store passwords.
 //! - [`json`] reads JSON with errors that name the field. [`boxed`](macro@boxed) boxes the future of an async function.
 

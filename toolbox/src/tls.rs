@@ -1,4 +1,4 @@
-//! Helpers for clients of TLS servers.
+//! The cryptography of TLS, and ways to check a server's certificate.
 
 use std::sync::Arc;
 
@@ -20,6 +20,15 @@ pub const CA_BUNDLE_PATHS: [&str; 6] = [
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
+
+/// Returns the cryptography of every TLS client and server in Hoist.
+///
+/// It is ring's, which SSH, WireGuard and the certificates use as well. ring has no post-quantum key exchange; rustls
+/// offers one only with AWS-LC, a second and much larger library in C.
+#[expect(deprecated, reason = "rustls marks ring for its lack of post-quantum algorithms")]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// Accepts any certificate of a server. Only for servers whose certificates the user has asked not to check: insecure
 /// registries, log servers with `syslog-tls-skip-verify`, and the tasks of routes without `verify`.
@@ -195,7 +204,7 @@ AIqT1g5iaweXBLQQS4aYQZ8aiivaOBjHO73VTTBFbdI8AiAUHxnApfeCKWvtjbB9
             let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
             trusted.verify_server_cert(&certificate, &[], &name.try_into().unwrap(), &[], now).map(drop)
         };
-        let mut trusted = TrustedCertificates::new(Arc::new(rustls::crypto::ring::default_provider()));
+        let mut trusted = TrustedCertificates::new(crypto_provider());
         assert_eq!(verify(&trusted, "server.test", VALID_AT), Err(CertificateError::UnknownIssuer.into()));
         trusted.add(certificate.clone()).unwrap();
         assert_eq!(verify(&trusted, "server.test", VALID_AT), Ok(()));

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// Its number changes with the format of the files.
 const DIRECTORY: &str = "hoist-baselines-1";
 /// After this time all files are read again, which also finds what was changed behind the kernel's back.
-const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
+const MAX_AGE: Duration = Duration::from_hours(30 * 24);
 /// Less than the margin with which change times are trusted.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
@@ -134,7 +134,7 @@ impl BaselineFile {
 mod tests {
     use super::*;
 
-    const HOUR: Duration = Duration::from_secs(3600);
+    const HOUR: Duration = Duration::from_hours(1);
 
     fn later(file: &BaselineFile, change: impl FnOnce(&mut ClockReading)) -> BaselineFile {
         let mut later = file.clone();

@@ -19,7 +19,7 @@ const SNAPSHOT_HOST: &str = "hoist";
 /// restic has stored a snapshot, but some files are not in it.
 const INCOMPLETE_EXIT_CODE: i32 = 3;
 /// How long an upload waits for another restic that has the target alone.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
+const LOCK_TIMEOUT: Duration = Duration::from_mins(5);
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(3);
 const MAX_IDS_PER_COMMAND: usize = 1000;
 const FIRST_SPARSE_VERSION: (u32, u32) = (0, 15);

@@ -119,7 +119,7 @@ impl DeviceManager {
     /// Locks the list of devices, and updates it with the latest information.
     fn state(&self) -> MutexGuard<'_, InventoryState> {
         let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let nvidia = Some(&self.inner.nvidia).filter(|_| self.inner.hardware);
+        let nvidia = self.inner.hardware.then_some(&self.inner.nvidia);
         state.refresh(nvidia, self.inner.side_by_side.load(Ordering::Relaxed));
         state
     }

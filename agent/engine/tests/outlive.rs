@@ -4,7 +4,6 @@
 mod support;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -24,11 +23,8 @@ fn main() -> std::process::ExitCode {
     )
 }
 
-/// Starts `examples/host`, which is built together with this program.
 fn host(machine: &EngineTestHost) -> Child {
-    let own = std::env::current_exe().unwrap();
-    let program: PathBuf = own.ancestors().nth(2).unwrap().join("examples/host");
-    Command::new(program)
+    Command::new(host_program())
         .arg(machine.root())
         .arg(machine.cgroup_parent())
         .stdin(Stdio::piped())

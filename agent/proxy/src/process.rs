@@ -194,7 +194,7 @@ impl ProxyProcess {
                 () = self.server.has_urgent_news() => {}
                 () = tokio::time::sleep(TICK) => {}
             }
-            let status = Some(self.server.status()).filter(|_| is_configured);
+            let status = is_configured.then(|| self.server.status());
             if status != reported {
                 send_line(&mut writer, &status).await?;
                 reported = status;

@@ -115,7 +115,7 @@ async fn time_to_close(client: Arc<ClientConnection>, retiring: CancellationToke
 impl Server {
     pub fn new(workers: Workers, log: Option<&'static AccessLog>) -> io::Result<Self> {
         let table = watch::Sender::default();
-        let mut tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut tls = ServerConfig::builder_with_provider(hoist_toolbox::tls::crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()

@@ -11,7 +11,7 @@ use rustls::{
 
 /// `authorities` is the secret of `verify`, if the route has that key. An empty one trusts nobody.
 pub(crate) fn config(authorities: Option<&str>, is_http2: bool) -> Result<Arc<ClientConfig>, Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = hoist_toolbox::tls::crypto_provider();
     let verifier: Arc<dyn ServerCertVerifier> = match authorities {
         // Images that insist on TLS mostly make up a certificate. The task is known by its address, as with plain HTTP.
         None => Arc::new(AcceptAnyCertificate(provider.clone())),

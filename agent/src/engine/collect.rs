@@ -32,9 +32,9 @@ const RELEASES_FILE: &str = "releases.json";
 const COLLECT_DELAY: Duration = Duration::from_secs(10);
 
 /// How long an image that a user has sent is kept after its last submission, even if no job has it any longer.
-const PRIVATE_IMAGE_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+const PRIVATE_IMAGE_RETENTION: Duration = Duration::from_hours(7 * 24);
 /// How long the files of a project are kept before a service has to use them.
-const SENT_FILES_RETENTION: Duration = Duration::from_secs(3600);
+const SENT_FILES_RETENTION: Duration = Duration::from_hours(1);
 
 /// The images that tasks have used on this node, by id.
 pub(super) type ReleaseImages = BTreeMap<String, ReleaseImage>;

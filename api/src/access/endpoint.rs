@@ -221,7 +221,7 @@ impl Keeper {
         };
         let listener = listener.map_err(|error| EndpointError::Listen(address.port(), error))?;
 
-        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(hoist_toolbox::tls::crypto_provider());
         let mut config = builder
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

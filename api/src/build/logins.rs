@@ -10,7 +10,7 @@ use super::{BuildApiState, PendingBuildData};
 use crate::{docker::auth, dto::build::BuildLine};
 
 /// How long a client may take to return credentials: it runs a credential helper, which may prompt the user.
-const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(120);
+const CREDENTIALS_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Requests credentials with a line in the build's response; the client replies in a separate request.
 pub struct ClientCredentialPrompt {

@@ -112,7 +112,7 @@ impl ReadyContext {
 }
 
 /// Data that a client does not claim within this time is dropped.
-const PENDING_DATA_TTL: Duration = Duration::from_secs(15 * 60);
+const PENDING_DATA_TTL: Duration = Duration::from_mins(15);
 
 /// Creates a directory, or empties an existing one. The directory is not recreated, because that could fail on a full
 /// disk.

@@ -21,7 +21,7 @@ const MAX_FINISHED_BUILDS: usize = 50;
 /// The maximum size of a finished build's output in bytes.
 const MAX_FINISHED_LOG_BYTES: usize = 1 << 20;
 /// How long an uploaded context is kept if its build does not start.
-const UPLOAD_TTL: Duration = Duration::from_secs(15 * 60);
+const UPLOAD_TTL: Duration = Duration::from_mins(15);
 /// The maximum number of bytes of output per step that are reported and kept. A build may have a thousand steps.
 const MAX_STEP_LOG_BYTES: usize = 2 << 20;
 

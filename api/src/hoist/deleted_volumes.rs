@@ -25,7 +25,7 @@ use crate::{
 
 /// How often a trash that is not empty is compared with the disk's free space.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(600);
+const SWEEP_RETRY_DELAY: Duration = Duration::from_mins(10);
 /// The copies that one `down --volumes` has deleted on several nodes are at most this far apart.
 const ONE_DELETION_SECONDS: i64 = 60;
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);

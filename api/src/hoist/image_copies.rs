@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// A transfer that stalls ends much sooner by itself. The next attempt continues where this one has ended.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// `POST /hoist/v1/images/keep`: keeps an image on this node as long as the cluster needs it.
 pub async fn keep(State(state): State<ApiState>, JsonBody(request): JsonBody<KeepImage>) -> Result<Json<()>, ApiError> {

@@ -93,7 +93,7 @@ async fn select(state: &ApiState, params: &QueryParams, search: &LogSearch) -> R
     let selection = LogSelection { existing_since: search.since, ..log_history::selection(params)? };
     let of_services = state.engine.service_logs(selection).await;
     containers.extend(of_services.into_iter().map(|log| ContainerLogFile {
-        written: log.removed.or(log.written).map(SystemTime::from),
+        written: log.removed.or(log.written).and_then(|time| SystemTime::try_from(time).ok()),
         id: log.id,
         name: log.container,
         is_removed: log.removed.is_some(),

@@ -27,7 +27,7 @@ use crate::{
 
 const QUERY_PATH: &str = "/hoist/v1/node/sessions";
 /// Enough to measure millions of files.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(300);
+const QUERY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// `POST /hoist/v1/node/sessions`
 pub async fn query(

@@ -25,7 +25,7 @@ use super::{
 use crate::{ApiState, error::ApiError, hoist::node_call::call_node};
 
 /// How often expired uploads and pins are looked for.
-const ROUND_INTERVAL: Duration = Duration::from_secs(300);
+const ROUND_INTERVAL: Duration = Duration::from_mins(5);
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Lets a series of removals become one round.
 const SETTLE_TIME: Duration = Duration::from_secs(1);

@@ -24,11 +24,11 @@ use tempfile::TempPath;
 use super::{RegistryError, file_body, uploads::OpenUploads};
 
 /// How long a blob that was uploaded waits for its manifest.
-pub(super) const UPLOAD_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+pub(super) const UPLOAD_LIFETIME: Duration = Duration::from_hours(24);
 /// The same for one that a client has only found, and may not be pushing at all.
-pub(super) const SIGHTING_LIFETIME: Duration = Duration::from_secs(3600);
+pub(super) const SIGHTING_LIFETIME: Duration = Duration::from_hours(1);
 /// How long a transfer may move no data.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// The disk also has the cluster's log. A tenth of it stays free, or else this much.
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 const BATCH_BYTES: usize = 2 << 20;

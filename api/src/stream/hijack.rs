@@ -74,7 +74,7 @@ impl HijackRequest {
     ) -> Response {
         let kind = (header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         let Some((upgrade, name)) = self.upgrade else {
-            let (ours, theirs) = tokio::io::simplex(FALLBACK_BUFFER_BYTES);
+            let (theirs, ours) = tokio_util::io::simplex::new(FALLBACK_BUFFER_BYTES);
             let reader = StreamReader::new(self.body.into_data_stream().map_err(std::io::Error::other));
             tasks.spawn(talk(HijackedConnection { reader: Box::pin(reader), writer: Box::pin(theirs) }));
             return ([kind], Body::from_stream(ReaderStream::new(ours))).into_response();

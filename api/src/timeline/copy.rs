@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long a request waits for a new entry. The connection's pings notice a lost node much sooner.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How far a node's journal has been copied.

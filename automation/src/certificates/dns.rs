@@ -7,7 +7,7 @@ use tokio::process::Command;
 use super::failure::Fault;
 
 /// The program returns when the record is visible, which can take minutes.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Runs `PROGRAM present|cleanup NAME VALUE`.
 pub(super) async fn run(program: &str, action: &str, host: &str, value: &str) -> Result<(), Fault> {

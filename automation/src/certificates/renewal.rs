@@ -20,9 +20,9 @@ use super::{
 };
 
 /// The pause between two questions about a renewal, and the bounds of one that the authority chooses.
-pub(super) const CONSULTATION_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+pub(super) const CONSULTATION_INTERVAL: Duration = Duration::from_hours(6);
 const MIN_CONSULTATION_INTERVAL: Duration = Duration::from_secs(60);
-const MAX_CONSULTATION_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const MAX_CONSULTATION_INTERVAL: Duration = Duration::from_hours(24);
 /// An authority whose clock is behind, or that wants every certificate renewed at once, must not cause a tight loop.
 const MIN_AGE_AT_RENEWAL: Duration = Duration::from_secs(10);
 

@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn retry_after_may_exceed_the_longest_backoff() {
         let mut record = Certificate::new("a");
-        refuse(&mut record, "rateLimited", Some(Duration::from_secs(100 * 3600)));
+        refuse(&mut record, "rateLimited", Some(Duration::from_hours(100)));
         assert_eq!([0, 99, 100].map(|at| is_waiting(&record, hour(at))), [true, true, false]);
     }
 
@@ -145,7 +145,7 @@ mod tests {
         };
         let mut record = Certificate { order: Some(order), ..Certificate::new("a") };
 
-        note_unfinished(&mut record, Duration::from_secs(300), hour(0));
+        note_unfinished(&mut record, Duration::from_mins(5), hour(0));
         assert_eq!(record.error, None);
         note_unfinished(&mut record, Duration::ZERO, hour(1));
         assert!(record.error.is_some());

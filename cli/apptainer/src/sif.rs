@@ -202,8 +202,9 @@ impl SifImage {
         }
         let mut table = vec![0; count as usize * DESCRIPTOR_BYTES];
         file.read_exact_at(&mut table, start).map_err(|_| SifError::Damaged("incomplete descriptors"))?;
+        let (descriptors, _) = table.as_chunks::<DESCRIPTOR_BYTES>();
         let objects: Vec<SifObject> =
-            table.chunks_exact(DESCRIPTOR_BYTES).filter(|entry| entry[4] != 0).map(object).collect();
+            descriptors.iter().filter(|entry| entry[4] != 0).map(|entry| object(entry)).collect();
         let root = objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 2));
         let is_oci = objects.iter().any(|object| object.kind == SifDataType::OCI_INDEX);
         let root = root.ok_or(if is_oci { SifError::OciSif } else { SifError::NoRoot })?.offset;

@@ -17,7 +17,8 @@ use russh_sftp::{
         self, ExpandPathExtension, FsyncExtension, HardlinkExtension, LimitsExtension, Statvfs, StatvfsExtension,
     },
     protocol::{
-        self, Attrs, Data, ExtendedReply, FileAttributes, Handle, Name, OpenFlags, Packet, Status, StatusCode, Version,
+        self, Attrs, Data, ExtendedReply, FileAttributes, Handle, Name, OpenFlags, Packet, SftpHandle, Status,
+        StatusCode, Version,
     },
     server::{Handler, StatusReply},
 };
@@ -51,8 +52,8 @@ pub fn serve_files() -> io::Result<()> {
 }
 
 struct FileServer {
-    files: HashMap<String, File>,
-    directories: HashMap<String, ReadDir>,
+    files: HashMap<SftpHandle, File>,
+    directories: HashMap<SftpHandle, ReadDir>,
     last_handle: u64,
     _alive: oneshot::Sender<()>,
 }
@@ -85,12 +86,12 @@ impl From<SftpError> for StatusReply {
 }
 
 impl FileServer {
-    fn new_handle(&mut self) -> String {
+    fn new_handle(&mut self) -> SftpHandle {
         self.last_handle += 1;
-        self.last_handle.to_string()
+        self.last_handle.to_string().into()
     }
 
-    fn file(&self, handle: &str) -> SftpResult<&File> {
+    fn file(&self, handle: &SftpHandle) -> SftpResult<&File> {
         self.files.get(handle).ok_or(StatusCode::Failure.into())
     }
 }
@@ -116,19 +117,19 @@ impl Handler for FileServer {
         Ok(Handle { id, handle })
     }
 
-    async fn close(&mut self, id: u32, handle: String) -> SftpResult<Status> {
+    async fn close(&mut self, id: u32, handle: SftpHandle) -> SftpResult<Status> {
         let was_open = self.files.remove(&handle).is_some() || self.directories.remove(&handle).is_some();
         if was_open { done(id, Ok(())) } else { Err(StatusCode::Failure.into()) }
     }
 
-    async fn read(&mut self, id: u32, handle: String, offset: u64, length: u32) -> SftpResult<Data> {
+    async fn read(&mut self, id: u32, handle: SftpHandle, offset: u64, length: u32) -> SftpResult<Data> {
         let mut data = vec![0; length.min(MAX_DATA_BYTES) as usize];
         let count = self.file(&handle)?.read_at(&mut data, offset)?;
         data.truncate(count);
         if count == 0 && length > 0 { Err(StatusCode::Eof.into()) } else { Ok(Data { id, data }) }
     }
 
-    async fn write(&mut self, id: u32, handle: String, offset: u64, data: Vec<u8>) -> SftpResult<Status> {
+    async fn write(&mut self, id: u32, handle: SftpHandle, offset: u64, data: Vec<u8>) -> SftpResult<Status> {
         done(id, self.file(&handle)?.write_all_at(&data, offset))
     }
 
@@ -140,7 +141,7 @@ impl Handler for FileServer {
         Ok(Attrs { id, attrs: attributes(&fs::metadata(path)?) })
     }
 
-    async fn fstat(&mut self, id: u32, handle: String) -> SftpResult<Attrs> {
+    async fn fstat(&mut self, id: u32, handle: SftpHandle) -> SftpResult<Attrs> {
         Ok(Attrs { id, attrs: attributes(&self.file(&handle)?.metadata()?) })
     }
 
@@ -151,7 +152,7 @@ impl Handler for FileServer {
         done(id, set_attributes(&path, &attrs))
     }
 
-    async fn fsetstat(&mut self, id: u32, handle: String, attrs: FileAttributes) -> SftpResult<Status> {
+    async fn fsetstat(&mut self, id: u32, handle: SftpHandle, attrs: FileAttributes) -> SftpResult<Status> {
         let file = self.file(&handle)?;
         if let Some(size) = attrs.size {
             file.set_len(size)?;
@@ -165,7 +166,7 @@ impl Handler for FileServer {
         Ok(Handle { id, handle })
     }
 
-    async fn readdir(&mut self, id: u32, handle: String) -> SftpResult<Name> {
+    async fn readdir(&mut self, id: u32, handle: SftpHandle) -> SftpResult<Name> {
         let mut files = Vec::new();
         for entry in self.directories.get_mut(&handle).ok_or(StatusCode::Failure)? {
             let entry = entry?;

@@ -77,7 +77,7 @@ impl ChartWindow {
     /// Formats a minute in the machine's time zone.
     pub fn format(self, minute: Minute) -> String {
         let form = if self.span.minutes == KEPT_MINUTES { "%b %d %H:%M" } else { "%H:%M" };
-        start_of(minute).to_zoned(jiff::tz::TimeZone::system()).strftime(form).to_string()
+        start_of(minute).to_zoned_datetime(jiff::tz::TimeZone::system()).strftime(form).to_string()
     }
 
     /// Returns the labels of the start, the middle and the end.

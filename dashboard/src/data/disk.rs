@@ -17,7 +17,7 @@ use super::containers::short_name;
 use crate::{api::url_encode, app::DashboardApp};
 
 /// How long a measurement is cached.
-const DISK_USAGE_TTL: Duration = Duration::from_secs(600);
+const DISK_USAGE_TTL: Duration = Duration::from_mins(10);
 
 /// A category of disk usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

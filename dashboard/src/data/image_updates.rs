@@ -19,7 +19,7 @@ use crate::app::DashboardApp;
 const MAX_IMAGES_CHECKED: usize = 100;
 const MAX_CONCURRENT_CHECKS: usize = 4;
 /// How long a result is cached, and the timeout for a registry's response.
-const UPDATE_CHECK_TTL: Duration = Duration::from_secs(6 * 3600);
+const UPDATE_CHECK_TTL: Duration = Duration::from_hours(6);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of checking a registry for a newer image.

@@ -70,7 +70,7 @@ pub async fn show(
     let days = gpus.iter().take(MAX_GPU_TIMELINES).map(day).collect();
     let now = app.state.now();
     let times = [18, 12, 6].map(|hours| {
-        let time = (now - jiff::SignedDuration::from_hours(hours)).to_zoned(jiff::tz::TimeZone::system());
+        let time = (now - jiff::SignedDuration::from_hours(hours)).to_zoned_datetime(jiff::tz::TimeZone::system());
         time.strftime("%H:%M").to_string()
     });
     let (table, next) = (table(gpus.iter().copied()).show(&wish), jobs::expected_next(&app));

@@ -112,7 +112,7 @@ pub(super) fn schedule_of(job: &Job) -> Option<&str> {
 }
 
 pub(super) fn date_cell(time: Timestamp) -> TableCell {
-    let date = time.to_zoned(jiff::tz::TimeZone::system()).strftime("%b %-d %H:%M").to_string();
+    let date = time.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%b %-d %H:%M").to_string();
     TableCell::number(date, time.as_second() as f64).titled(exact(time))
 }
 

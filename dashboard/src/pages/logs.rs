@@ -22,7 +22,7 @@ use crate::{
     log_lines,
     log_style::readable,
     session::BrowserSession,
-    text::{StyledSpan, boundary, bytes, coloured, count, exact, plain, short_time},
+    text::{StyledSpan, bytes, coloured, count, exact, plain, short_time},
 };
 
 /// The selectable time ranges, in the API's format.
@@ -102,7 +102,7 @@ fn pattern(words: &str, is_regex: bool) -> Option<Regex> {
 fn around_match(text: String, pattern: Option<&Regex>) -> String {
     let start = pattern.and_then(|pattern| pattern.find(&text)).map_or(0, |found| found.start());
     let [from, to] =
-        [start.saturating_sub(MATCH_CONTEXT_BYTES), start + MATCH_CONTEXT_BYTES].map(|at| boundary(&text, at));
+        [start.saturating_sub(MATCH_CONTEXT_BYTES), start + MATCH_CONTEXT_BYTES].map(|at| text.floor_char_boundary(at));
     let cut = |is_cut: bool| if is_cut { "…" } else { "" };
     format!("{}{}{}", cut(from > 0), &text[from..to], cut(to < text.len()))
 }
@@ -133,7 +133,7 @@ fn line_view(line: &LogSearchMatch, pattern: Option<&Regex>, now: Timestamp) -> 
     let pieces = match pattern {
         Some(_) => marked(&around_match(plain(&line.text), pattern), pattern),
         None if line.text.len() > MAX_LINE_BYTES => {
-            coloured(&format!("{}…", &line.text[..boundary(&line.text, MAX_LINE_BYTES)]))
+            coloured(&format!("{}…", &line.text[..line.text.floor_char_boundary(MAX_LINE_BYTES)]))
         }
         None => coloured(&line.text),
     };

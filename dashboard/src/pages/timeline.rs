@@ -103,7 +103,7 @@ pub async fn show(
 }
 
 fn local(time: Timestamp, format: &str) -> String {
-    time.to_zoned(TimeZone::system()).strftime(format).to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime(format).to_string()
 }
 
 fn days(rows: &[TimelineRow], query: &PageQuery) -> Vec<Day> {

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 const SECTOR_BYTES: usize = 512;
 
@@ -149,25 +149,25 @@ impl SimulatedDiskHandle {
 }
 
 impl StorageBackend for SimulatedDiskHandle {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.disk.state().now.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut state = self.disk.state();
         state.transferred_bytes += out.len();
         let start = place(offset)?;
-        let from = state.now.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let from = state.now.get(start..start + out.len()).ok_or_else(past_the_end)?;
         out.copy_from_slice(from);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.to_write()?.now.resize(place(len)?, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut guard = self.to_write()?;
         let state = &mut *guard;
         if state.forgets {
@@ -183,14 +183,18 @@ impl StorageBackend for SimulatedDiskHandle {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.to_write()?;
         let (start, end) = (place(offset)?, place(offset)? + data.len());
-        state.now.get_mut(start..end).ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(data);
+        state.now.get_mut(start..end).ok_or_else(past_the_end)?.copy_from_slice(data);
         state.transferred_bytes += data.len();
         state.dirty.extend(start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
         Ok(())
     }
+}
+
+fn past_the_end() -> io::Error {
+    io::ErrorKind::UnexpectedEof.into()
 }
 
 fn place(offset: u64) -> io::Result<usize> {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 /// Recent backups are never removed, so the target presents each as this much older.
-const AGING: Duration = Duration::from_secs(72 * 3600);
+const AGING: Duration = Duration::from_hours(72);
 const OTHER_CLUSTER: &str = "other";
 
 #[derive(Debug)]

@@ -36,9 +36,9 @@ const REGISTER_CLIENTS: usize = 4;
 /// How often the checks run.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the cluster may take to converge once all faults are repaired.
-pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(2);
 /// A run that needs longer to set up, repair and check its cluster is stuck.
-const MAX_TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(1800);
+const MAX_TIME_WITHOUT_FAULTS: Duration = Duration::from_mins(30);
 /// The time within which the clients' last requests finish.
 const CLIENT_DRAIN_TIME: Duration = Duration::from_secs(15);
 /// The time between an agent's heartbeats.

@@ -17,7 +17,7 @@ use crate::{hash::is_same_secret, protocol_version, routes};
 
 const MAX_TOKENS: usize = 10_000;
 /// How long `token ls` still shows a token that has expired.
-const EXPIRED_TOKEN_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+const EXPIRED_TOKEN_RETENTION: Duration = Duration::from_hours(30 * 24);
 /// A shorter text is not taken for the beginning of a token's id.
 const MIN_ID_PREFIX: usize = 6;
 

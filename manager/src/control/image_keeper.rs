@@ -25,7 +25,7 @@ const PASS_INTERVAL: Duration = Duration::from_secs(2);
 /// Leaves most of the network to the tasks that start after a node is lost.
 const MAX_TRANSFERS: usize = 4;
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
+const MAX_RETRY_DELAY: Duration = Duration::from_mins(10);
 
 /// An image that has too few copies, and gets no more for now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

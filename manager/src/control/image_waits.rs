@@ -17,7 +17,7 @@ use crate::image_copies::{
 };
 
 /// How long `up` waits. The copies go on afterwards.
-const PROJECT_TIMEOUT: Duration = Duration::from_secs(600);
+const PROJECT_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a request waits that cannot show progress.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Shorter waits are not shown.

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::tasks::{is_exclusive, orphan_tasks};
 
 /// How long a node may be gone before its addresses, ports and devices are given to others.
-const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const ORPHAN_TIMEOUT: Duration = Duration::from_hours(24);
 const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Orphans the replaced tasks of nodes that have been down for a day during this manager's leadership; runs until
@@ -88,13 +88,13 @@ mod tests {
                 .store
                 .view(|tables| tables.tasks().iter().filter(|task| task.status.state == TaskState::Orphaned).count())
         };
-        sleep(Duration::from_secs(23 * 3600)).await;
+        sleep(Duration::from_hours(23)).await;
         assert_eq!(orphaned(), 0);
         // A jump of the clock orphans no task.
-        world.clock.advance(Duration::from_secs(48 * 3600));
+        world.clock.advance(Duration::from_hours(48));
         sleep(ORPHAN_CHECK_INTERVAL * 2).await;
         assert_eq!(orphaned(), 0);
-        sleep(Duration::from_secs(2 * 3600)).await;
+        sleep(Duration::from_hours(2)).await;
         assert_eq!(orphaned(), 1);
         cancel.cancel();
         orphans.await.unwrap().unwrap();

@@ -9,7 +9,7 @@ use hoist_store::Store;
 use tokio::time::Instant;
 
 /// A label with a distant time must not keep a lost node's tasks from being replaced.
-const MAX_RESTART_WAIT: Duration = Duration::from_secs(10 * 60);
+const MAX_RESTART_WAIT: Duration = Duration::from_mins(10);
 /// How often the labels are read again, as they can be changed or removed at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -101,7 +101,7 @@ mod tests {
         world.settle().await;
         let task = || world.store.view(|tables| (**tables.tasks().iter().next().unwrap()).clone());
         let (before, now) = (task(), world.clock.now());
-        let ahead = now + Duration::from_secs(600);
+        let ahead = now + Duration::from_mins(10);
         let told =
             TaskStatus { state: TaskState::Running, at: ahead, running_since: Some(ahead), ..before.status.clone() };
         let node = before.node.clone().unwrap();

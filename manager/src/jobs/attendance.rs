@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// The time in which a command must connect again. A node that is cut off counts as down before it is over.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for a command whose node is down or unknown: a restart of its daemon must not end the job.
-const LOST_NODE_TIMEOUT: Duration = Duration::from_secs(300);
+const LOST_NODE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The commands that wait for their jobs.
 #[derive(Debug, Clone, Default)]

@@ -19,7 +19,7 @@ use super::{JOB, account, archive, checkpoint};
 const MAX_GRACE_ON_LOAN: Duration = Duration::from_secs(150);
 
 /// The longest grace period of a job with a budget, which has not reserved that time.
-const MAX_GRACE_WITH_BUDGET: Duration = Duration::from_secs(15 * 60);
+const MAX_GRACE_WITH_BUDGET: Duration = Duration::from_mins(15);
 
 /// Stops a job's containers; once they have stopped, the job's state becomes `into`. A job that is not running changes
 /// at once.

@@ -10,7 +10,7 @@ use hoist_proto::{
 use crate::tasks::saturating_add_time;
 
 /// The first attempt is repeated at once; then the pause doubles from two seconds up to this.
-const MAX_PAUSE: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_mins(5);
 /// The pause before a replica that the scheduler has refused gets another allocation.
 const REPLICA_PAUSE: Duration = Duration::from_secs(2);
 

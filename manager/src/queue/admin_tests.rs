@@ -8,7 +8,7 @@ use hoist_proto::spec::{EndCause, Hours, JobChange, JobSpec, JobState, JobWarnin
 use super::tests::{JobQueueFixture, caller, job};
 use crate::jobs::suspension;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Returns a queue with one GPU, on which job 1 runs for two hours at most and is warned after one.
 async fn busy_queue() -> JobQueueFixture {

@@ -10,7 +10,7 @@ use hoist_proto::{
 use super::tests::{JobQueueFixture, caller, job};
 use crate::jobs::start_pause;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[tokio::test]
 async fn a_job_pauses_after_failed_starts_but_does_not_wait_for_the_clock() {

@@ -13,7 +13,7 @@ use hoist_proto::{
 
 use super::tests::{JobQueueFixture, caller, job};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Returns a node with one GPU, on which a job has started.
 async fn running(spec: JobSpec) -> JobQueueFixture {

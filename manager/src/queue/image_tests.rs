@@ -24,7 +24,7 @@ async fn attempts_until_failure(holder: Option<NodeState>) -> u32 {
     lab.submit("ann", JobSpec { image, ..job("train", 1) }).await;
 
     for _ in 0..40 {
-        lab.world.clock.advance(Duration::from_secs(300));
+        lab.world.clock.advance(Duration::from_mins(5));
         lab.run().await;
 
         let at = lab.world.clock.now();

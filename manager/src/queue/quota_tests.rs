@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::tests::{JobQueueFixture, caller, job};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn lab_with(nodes: u32, rules: Value) -> JobQueueFixture {
     let lab = JobQueueFixture::new(nodes, 4).await;

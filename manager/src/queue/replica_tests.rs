@@ -116,7 +116,7 @@ async fn a_replica_waits_its_turn_and_keeps_its_device_through_updates_and_crash
     let now = lab.world.store.clock().now();
     lab.world.agent(|task| (task.status.state == TaskState::Running).then(|| exited(task, 1, now))).await;
     lab.run().await;
-    lab.world.clock.advance(Duration::from_secs(3600));
+    lab.world.clock.advance(Duration::from_hours(1));
     lab.run().await;
     assert_eq!((lab.open(), lab.serving()), (holding.map(String::from).into(), 1));
 
@@ -145,13 +145,13 @@ async fn a_replica_preempts_one_job_after_its_minimum_time_however_old_it_is() {
     lab.up(&service("one", 0)).await;
 
     // By their age, the jobs would now be ahead of the replica.
-    lab.world.clock.advance(Duration::from_secs(20 * 24 * 3600));
+    lab.world.clock.advance(Duration::from_hours(20 * 24));
     lab.up(&service("one", 1)).await;
     assert_eq!(lab.open(), ["1 a pending", "2 b running", "4 demo_llm.1 running"]);
     assert_eq!(lab.serving(), 1);
 
     // A replica makes way too.
-    lab.world.clock.advance(Duration::from_secs(600));
+    lab.world.clock.advance(Duration::from_mins(10));
     lab.submit("root", JobSpec { priority: 9, ..job("urgent", 2) }).await;
     lab.run().await;
     assert_eq!(lab.open(), ["1 a pending", "2 b pending", "5 urgent running", "6 demo_llm.1 pending"]);

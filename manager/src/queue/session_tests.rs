@@ -53,7 +53,7 @@ async fn a_container_is_kept_until_the_next_one_has_its_files() {
     // A copy that ends after its attempt changes nothing.
     lab.control.hand_over_session(&id, &second).await.unwrap();
     lab.run().await;
-    lab.world.clock.advance(Duration::from_secs(90 * 24 * 3600));
+    lab.world.clock.advance(Duration::from_hours(90 * 24));
     lab.run().await;
     assert_eq!(lab.text(), "1 dev failed (the disk is full)\n");
 

@@ -237,7 +237,7 @@ async fn cron_job_recurs_without_overlapping_runs() {
     let forbidden = lab.control.pause_cron(caller("bob"), "nightly", true).await.unwrap_err();
     assert_eq!(forbidden.to_string(), "cron nightly belongs to user ann");
     lab.control.pause_cron(caller("ann"), "nightly", true).await.unwrap();
-    wait(&lab, later.next.unwrap().checked_add(Duration::from_secs(3600)).unwrap());
+    wait(&lab, later.next.unwrap().checked_add(Duration::from_hours(1)).unwrap());
     lab.run().await;
     assert_eq!(lab.control.jobs(&QueueCaller::default()).len(), 1);
     lab.control.pause_cron(caller("ann"), "nightly", false).await.unwrap();
@@ -336,7 +336,7 @@ async fn the_result_of_a_job_counts_however_late_its_node_returns() {
     lab.world.settle().await;
     super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test"), &mut JobExpiry::default()).await.unwrap();
     lab.node(index, NodeState::Down).await;
-    lab.world.clock.advance(Duration::from_secs(3600));
+    lab.world.clock.advance(Duration::from_hours(1));
     lab.run().await;
     lab.node(index, NodeState::Ready).await;
     lab.finish("1", 0).await;
@@ -511,7 +511,7 @@ async fn usage_is_recorded_per_account() {
     spec.project = Some("vision".into());
     lab.submit("ann", spec).await;
     lab.run().await;
-    lab.world.clock.advance(Duration::from_secs(3600));
+    lab.world.clock.advance(Duration::from_hours(1));
     assert_eq!(lab.control.usage(&QueueCaller::default())[0].device_millis / 100_000, 72);
     lab.finish("1", 0).await;
     let rows = lab.control.usage(&QueueCaller::default());

@@ -71,7 +71,7 @@ impl Shelf {
 
     fn put(&self, value: &[u8]) -> io::Result<Slot> {
         let number = self.space().next_number();
-        let compressed = lz4_flex::compress_prepend_size(value);
+        let compressed = lz4_flex::block::compress_prepend_size(value);
         let sealed = self.0.cipher.encrypt(&nonce(number), compressed.as_slice());
         let sealed = sealed.map_err(|_| io::Error::other("the value is too large to be encrypted"))?;
 
@@ -108,7 +108,7 @@ impl Slot {
 
         let compressed = cipher.decrypt(&nonce(self.number), sealed.as_slice());
         let compressed = compressed.map_err(|_| io::Error::other("the disk has returned other data than it got"))?;
-        lz4_flex::decompress_size_prepended(&compressed).map_err(io::Error::other)
+        lz4_flex::block::decompress_size_prepended(&compressed).map_err(io::Error::other)
     }
 }
 

@@ -285,7 +285,7 @@ impl Store {
         let events: Vec<_> = changes.into_iter().filter_map(|change| committed.tables.apply(index, change)).collect();
         committed.index = index;
         let lose = |left: u32| left.checked_sub(1);
-        if events.is_empty() || self.inner.lost.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lose).is_ok() {
+        if events.is_empty() || self.inner.lost.try_update(Ordering::Relaxed, Ordering::Relaxed, lose).is_ok() {
             return;
         }
         // It is not an error if nobody is watching.

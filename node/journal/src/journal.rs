@@ -27,9 +27,9 @@ use crate::{
 /// The entries of a burst share a sync, so that the journal does not compete with containers for the disk.
 const SYNC_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
+const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
 /// The file is rewritten for its age once an entry has expired this long ago.
-const EXPIRY_SLACK: Duration = Duration::from_secs(24 * 3600);
+const EXPIRY_SLACK: Duration = Duration::from_hours(24);
 
 /// A node's journal. Clones share it.
 #[derive(Clone)]

@@ -6,7 +6,7 @@ use hoist_proto::clock::Timestamp;
 use hoist_toolbox::unit;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
-const DEFAULT_MAX_AGE: Duration = Duration::from_secs(90 * 24 * 3600);
+const DEFAULT_MAX_AGE: Duration = Duration::from_hours(90 * 24);
 const DEFAULT_MAX_SIZE: u64 = 64 << 20;
 const SMALLEST_MAX_SIZE: u64 = 64 << 10;
 /// A query or a compaction takes about a third as much memory while it runs.

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::{Journal, JournalLimits, Selection, file::FILE_NAME, line::Line, queue::MAX_QUEUED_ENTRIES, store::Store};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 const SMALL: u64 = 64 << 10;
 const LOSS: &str = "has lost entries of the timeline";
 

@@ -227,7 +227,7 @@ impl Authenticator {
         let joined = scopes.join(" ");
         let form = |grant: &[(&'static str, &str)]| {
             let mut form: Vec<(&str, &str)> = service.into_iter().collect();
-            form.extend(Some(("scope", joined.as_str())).filter(|_| !joined.is_empty()));
+            form.extend((!joined.is_empty()).then_some(("scope", joined.as_str())));
             form.push(("client_id", OAUTH_CLIENT_ID));
             form.extend(grant);
             endpoint.client.post(url.clone()).form_body(&form)

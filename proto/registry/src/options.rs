@@ -92,12 +92,12 @@ impl Default for RetryPolicy {
     fn default() -> RetryPolicy {
         RetryPolicy {
             first_pause: Duration::from_secs(2),
-            longest_pause: Duration::from_secs(120),
+            longest_pause: Duration::from_mins(2),
             connect: Duration::from_secs(15),
             answer: Duration::from_secs(60),
-            layer_answer: Duration::from_secs(600),
-            stalled: Duration::from_secs(120),
-            mirror_rest: Duration::from_secs(300),
+            layer_answer: Duration::from_mins(10),
+            stalled: Duration::from_mins(2),
+            mirror_rest: Duration::from_mins(5),
         }
     }
 }

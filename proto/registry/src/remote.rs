@@ -171,7 +171,7 @@ impl RemoteRegistryClient {
     ) -> Result<(), Error> {
         let target = self.registries.repository(to, here, true).await?;
         let lent = from.domain() == to.domain();
-        let target = target.mounting_from(Some(from.path()).filter(|_| lent));
+        let target = target.mounting_from(lent.then(|| from.path()));
         if target.has_blob(&blob.digest).await? || (lent && target.mount(&blob.digest, from.path()).await?) {
             return Ok(());
         }

@@ -42,7 +42,7 @@ impl RegistryCertFiles {
 
 /// Returns the TLS settings for a registry. With `unchecked`, any certificate is accepted.
 pub(crate) fn config(files: &RegistryCertFiles, unchecked: bool) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = hoist_toolbox::tls::crypto_provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|e| Error::invalid("TLS settings", e.to_string()))?;

@@ -103,7 +103,7 @@ pub struct AcmePause {
 
 impl AcmePause {
     /// The longest limits of Let's Encrypt last a week.
-    pub const LONGEST: Duration = Duration::from_secs(8 * 24 * 3600);
+    pub const LONGEST: Duration = Duration::from_hours(8 * 24);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -414,7 +414,7 @@ impl Default for ClusterSpec {
         Self {
             labels: BTreeMap::new(),
             heartbeat: Duration::from_secs(5),
-            certificate_life: Duration::from_secs(90 * 24 * 3600),
+            certificate_life: Duration::from_hours(90 * 24),
             force_rotate: 0,
             autolock: false,
             address_pools: vec!["10.0.0.0/8".into()],

@@ -23,9 +23,9 @@ impl SessionSpec {
     /// The path in a session's container of the program that starts its shells and servers.
     pub const HELPER: &str = "/.hoist/bin/hoist-session";
     /// How long a session runs if its owner's sessions store more than they may: enough to delete files.
-    pub const CLEANUP_TIME: Duration = Duration::from_secs(15 * 60);
+    pub const CLEANUP_TIME: Duration = Duration::from_mins(15);
     /// The idle time of a session whose owner has not chosen one. The queue's rules may shorten it.
-    pub const DEFAULT_IDLE: Duration = Duration::from_secs(3600);
+    pub const DEFAULT_IDLE: Duration = Duration::from_hours(1);
 }
 
 /// New settings for a session; `None` keeps one as it is.

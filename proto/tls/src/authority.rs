@@ -15,9 +15,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::{CertificateSubject, LinkError, base36, identity::unit, request::NodeKey, token};
 
 /// A root is valid for twenty years.
-const ROOT_CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+const ROOT_CA_VALIDITY: Duration = Duration::from_hours(20 * 365 * 24);
 /// Certificates become valid this much earlier, because the nodes' clocks differ.
-const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_hours(1);
 /// The maximum size of a certificate signing request, in bytes.
 const MAX_CSR_BYTES: usize = 16 << 10;
 

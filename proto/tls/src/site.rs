@@ -44,7 +44,7 @@ impl SiteCertificate {
         let time =
             |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp()).unwrap_or(Timestamp::MAX);
         let (not_before, not_after) = (time(parsed.validity().not_before), time(parsed.validity().not_after));
-        let key = CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider());
+        let key = CertifiedKey::from_der(chain, key, &hoist_toolbox::tls::crypto_provider());
         Ok(Self { key: Arc::new(key.map_err(|error| invalid(&error))?), not_before, not_after })
     }
 

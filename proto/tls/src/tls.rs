@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use hoist_toolbox::tls::crypto_provider;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
     SignatureScheme,
@@ -23,10 +24,6 @@ use crate::{LinkError, NodeIdentity, TrustedRoot};
 /// The timeout for a TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn store(roots: &[TrustedRoot]) -> Result<Arc<RootCertStore>, Error> {
     let mut store = RootCertStore::empty();
     for root in roots {
@@ -42,13 +39,13 @@ pub(crate) fn server(
     chain: &[CertificateDer<'static>],
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<ServerConfig>, LinkError> {
-    let clients = WebPkiClientVerifier::builder_with_provider(store(roots)?, provider())
+    let clients = WebPkiClientVerifier::builder_with_provider(store(roots)?, crypto_provider())
         .allow_unauthenticated()
         .build()
         .map_err(|err| LinkError::malformed("root certificate", err))?;
     let clients = Arc::new(AllowExpiredVerifier(clients));
     let shown = chain.iter().cloned().chain(roots.iter().map(|root| root.der().clone())).collect();
-    let mut config = ServerConfig::builder_with_provider(provider())
+    let mut config = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(clients)
         .with_single_cert(shown, key)?;
@@ -116,7 +113,7 @@ pub(crate) fn client(
     chain: &[CertificateDer<'static>],
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<ClientConfig>, LinkError> {
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(store(roots)?)
         .with_client_auth_cert(chain.to_vec(), key)?;
@@ -133,8 +130,8 @@ pub fn join_client_config(fingerprint: &str) -> Result<Arc<ClientConfig>, LinkEr
 }
 
 pub(crate) fn pinned_client_config(fingerprint: &str, protocol: &[u8]) -> Result<Arc<ClientConfig>, LinkError> {
-    let verifier = FingerprintVerifier { fingerprint: fingerprint.to_owned(), provider: provider() };
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let verifier = FingerprintVerifier { fingerprint: fingerprint.to_owned(), provider: crypto_provider() };
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))

@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-const CERT_VALIDITY: Duration = Duration::from_secs(300);
+const CERT_VALIDITY: Duration = Duration::from_mins(5);
 
 struct TestCluster {
     id: ClusterId,
@@ -124,7 +124,7 @@ async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
     call(forged.channel(&address, DialTarget::Manager)).await;
 
     // A certificate that expired an hour ago.
-    let past = SystemClock.now() - Duration::from_secs(3600) - CERT_VALIDITY;
+    let past = SystemClock.now() - Duration::from_hours(1) - CERT_VALIDITY;
     let expired = NodeLink::new(cluster.node_at(Role::Manager, past, CERT_VALIDITY));
     call(expired.channel(&address, DialTarget::Manager)).await;
     let peer = came(&mut peers).await.unwrap();

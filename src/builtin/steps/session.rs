@@ -34,7 +34,7 @@ use super::{
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-const SERVER_START_TIMEOUT: Duration = Duration::from_secs(120);
+const SERVER_START_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SHOWN_LOG_LINES: usize = 10;
 /// `O_NOCTTY` and `O_NONBLOCK`: a terminal that nobody reads must not keep a warning from the others.
@@ -91,7 +91,7 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
 /// Reaps orphans until the session is stopped, and then lets its other processes end in good order.
 fn wait() -> Result<u8, String> {
     sys::block_signals();
-    while !matches!(sys::next_signal(Duration::from_secs(3600)), Some(sys::SIGTERM | sys::SIGINT)) {
+    while !matches!(sys::next_signal(Duration::from_hours(1)), Some(sys::SIGTERM | sys::SIGINT)) {
         while sys::reap().is_some() {}
     }
     session_state::remove();

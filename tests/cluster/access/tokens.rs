@@ -57,7 +57,7 @@ fn a_manager_without_a_leader_stops_taking_tokens() {
 
     team.lab(&["kill", "m2"]).ok();
     team.lab(&["kill", "m3"]).ok();
-    poll(Duration::from_secs(180), || ci.status("GET", "/version") == "503").unwrap();
+    poll(Duration::from_mins(3), || ci.status("GET", "/version") == "503").unwrap();
     ci.is_refused("ps", "no leader");
     team.m1("ps").ok();
 

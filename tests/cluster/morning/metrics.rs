@@ -147,7 +147,7 @@ fn charts_are_recorded_without_a_viewer_and_outlive_containers_and_nodes() {
     worker.restart_with(&[]);
     for (host, series) in [(&*worker, "service/shop/web"), (&*manager, &format!("node/{worker_id}/machine"))] {
         let path = format!("/hoist/v1/node/usage/history?series={series}");
-        poll(Duration::from_secs(180), || api(host, &path)[0][1]["memory"].as_u64() > Some(0)).unwrap();
+        poll(Duration::from_mins(3), || api(host, &path)[0][1]["memory"].as_u64() > Some(0)).unwrap();
     }
 
     manager.hoist(&["compose", "scale", "web=0"]).ok();

@@ -1,6 +1,6 @@
 //! The digests of files that were read before, by the files' identities.
 
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 use rustix::fs::Stat;
 
 use super::schema::FILE_DIGESTS_TABLE;
@@ -23,8 +23,8 @@ fn identity(stat: &Stat) -> [u8; 56] {
         stat.st_ctime,
         stat.st_ctime_nsec as i64,
     ];
-    for (to, part) in bytes.chunks_exact_mut(8).zip(parts) {
-        to.copy_from_slice(&part.to_le_bytes());
+    for (to, part) in bytes.as_chunks_mut().0.iter_mut().zip(parts) {
+        *to = part.to_le_bytes();
     }
     bytes
 }

@@ -345,7 +345,7 @@ mod tests {
     /// Returns a database from the time when its journal contained three steps, and that journal.
     fn interrupted(dir: &Path) -> (std::path::PathBuf, Vec<u8>) {
         let (path, later) = (dir.join("cache.redb"), dir.join("later.redb"));
-        let cache = BuildCacheStore::open_with(&path, Duration::from_secs(3600)).unwrap();
+        let cache = BuildCacheStore::open_with(&path, Duration::from_hours(1)).unwrap();
         std::fs::copy(&path, &later).unwrap();
         for key in ["one", "two", "three"] {
             put(&cache, key);
@@ -423,7 +423,7 @@ mod tests {
     fn stored_step_size_is_independent_of_tree_depth() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cache.redb");
-        let cache = BuildCacheStore::open_with(&path, Duration::from_secs(3600)).unwrap();
+        let cache = BuildCacheStore::open_with(&path, Duration::from_hours(1)).unwrap();
         let (mut top, mut sizes) = (None, Vec::new());
         for number in 1000..3000 {
             let key = number.to_string();
@@ -446,7 +446,7 @@ mod tests {
     fn reads_are_the_same_before_and_after_a_flush() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cache.redb");
-        let cache = BuildCacheStore::open_with(&path, Duration::from_secs(3600)).unwrap();
+        let cache = BuildCacheStore::open_with(&path, Duration::from_hours(1)).unwrap();
         let known = |cache: &BuildCacheStore| {
             let keys: Vec<String> = cache.all().unwrap().steps.into_keys().collect();
             let uses = cache.find("used", &cache.lease()).unwrap().map(|(record, _)| record.uses);

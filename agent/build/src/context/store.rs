@@ -19,7 +19,7 @@ use super::{ContextDiff, ContextError, ContextManifest, EntryKind, tree};
 const MAX_SPARE_TREES: usize = 2;
 
 /// Trees of directories that have not been built for this long are removed.
-const UNUSED_TREE_TTL: Duration = Duration::from_secs(14 * 24 * 3600);
+const UNUSED_TREE_TTL: Duration = Duration::from_hours(14 * 24);
 
 /// All stored trees. Clones share one store.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use std::{
 };
 
 /// How long results are shared; no build that is still running needs older ones.
-const RERUN_SHARING_WINDOW: Duration = Duration::from_secs(3600);
+const RERUN_SHARING_WINDOW: Duration = Duration::from_hours(1);
 
 /// The last start time of each step by key; only for steps that succeeded.
 #[derive(Debug, Default)]

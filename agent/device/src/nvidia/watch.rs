@@ -23,7 +23,7 @@ const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 const GPU_LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// How often GPUs are checked while none is in use. With a fault, this happens more often, as the GPU may have been
 /// reset.
-const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(300);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_mins(5);
 /// How long the driver stays open after measurements were requested, in case they are requested again.
 const DRIVER_LINGER_TIME: Duration = Duration::from_secs(10);
 /// One thread can hang on a GPU while another one queries the rest. If that one hangs too, the first GPU may block the

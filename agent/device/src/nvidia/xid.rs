@@ -43,7 +43,7 @@ enum UsableAfter {
     Rest,
 }
 
-const XID_QUIET_PERIOD: Duration = Duration::from_secs(600);
+const XID_QUIET_PERIOD: Duration = Duration::from_mins(10);
 
 /// How long the driver may take to report which recovery an error requires.
 const RECOVERY_ADVICE_DELAY: Duration = Duration::from_secs(10);

@@ -22,7 +22,7 @@ use crate::{EngineError, Result};
 
 pub(super) const RECORD_FILE: &str = "container.json";
 /// How long a finished job's out-of-memory kills and use of devices are still reported.
-const REPORTED_AFTER_EXIT: Duration = Duration::from_secs(300);
+const REPORTED_AFTER_EXIT: Duration = Duration::from_mins(5);
 
 /// A container. Operations that change it lock `op` first, so that they run one after the other. They change `cell`,
 /// whose lock is never held across an await.

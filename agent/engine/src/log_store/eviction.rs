@@ -15,7 +15,7 @@ const BLOCK_BYTES: u64 = 4096;
 /// This much stays on a low disk: it would not help, and it may explain what has filled the disk.
 const LOW_DISK_REMAINDER_BYTES: u64 = 1 << 20;
 /// How often the timeline is told that one owner's logs are removed early.
-const REPORT_INTERVAL: Duration = Duration::from_secs(3600);
+const REPORT_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The limits for the logs of removed containers on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct LogHistoryLimits {
 
 impl Default for LogHistoryLimits {
     fn default() -> Self {
-        Self { max_age: Duration::from_secs(7 * 24 * 3600), max_size: 1 << 30 }
+        Self { max_age: Duration::from_hours(7 * 24), max_size: 1 << 30 }
     }
 }
 

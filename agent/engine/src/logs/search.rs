@@ -132,9 +132,11 @@ fn verbatim(line: &[u8]) -> Option<&[u8]> {
 
 fn search_files(path: &Path, search: &LogSearch) -> io::Result<LogMatches> {
     let mut scan = ReverseLogScan { search, lines: VecDeque::new(), is_complete: true, bytes: 0 };
+    let since = search.since.and_then(|since| SystemTime::try_from(since).ok());
+
     for mut file in LogSegment::list(path, |_| false)? {
         let written = file.file.metadata()?.modified()?;
-        if search.since.is_some_and(|since| written < SystemTime::from(since)) || scan.is_over() {
+        if since.is_some_and(|since| written < since) || scan.is_over() {
             break;
         }
         if search.until.is_some() && file.first_time()? > search.until {

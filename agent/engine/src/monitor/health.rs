@@ -23,7 +23,7 @@ const OWN_EXIT_CODES: std::ops::Range<i32> = 0..126;
 /// The number of results to keep.
 const MAX_KEPT_RESULTS: usize = 5;
 /// For how long a container with a route is checked more often than it asks for, until it has passed.
-const EARLY_CHECK_PERIOD: Duration = Duration::from_secs(300);
+const EARLY_CHECK_PERIOD: Duration = Duration::from_mins(5);
 
 impl EngineInner {
     /// Starts the health checks of a container that has just been started or recovered, if it has any.

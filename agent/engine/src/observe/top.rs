@@ -249,8 +249,8 @@ fn status(process: &ProcEntry, _: &PsHostInfo) -> String {
 fn started(process: &ProcEntry, machine: &PsHostInfo) -> String {
     let age = Duration::from_secs(machine.age(process));
     let moment = machine.now.checked_sub(age).unwrap_or(machine.now);
-    let local = moment.to_zoned(jiff::tz::TimeZone::system());
-    if age < Duration::from_secs(24 * 3600) {
+    let local = moment.to_zoned_datetime(jiff::tz::TimeZone::system());
+    if age < Duration::from_hours(24) {
         local.strftime("%H:%M").to_string()
     } else {
         local.strftime("%b%d").to_string()

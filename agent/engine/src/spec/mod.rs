@@ -149,7 +149,7 @@ fn convert(input: &OciSpecInput<'_>, host_masked_paths: &[String]) -> Result<Spe
         // not know.
         .set_version("1.0.2".into())
         .set_root(Some(root))
-        .set_hostname(Some(record.effective.hostname.clone()).filter(|_| has_own_name))
+        .set_hostname(has_own_name.then(|| record.effective.hostname.clone()))
         .set_domainname(spec.domainname.clone().filter(|name| has_own_name && !name.is_empty()))
         .set_process(Some(first))
         .set_mounts(Some(mounts::all(input)))

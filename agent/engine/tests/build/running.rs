@@ -203,8 +203,7 @@ pub fn build_of_a_killed_daemon_is_cleaned_up() {
         let before = (m.traces(), leftovers(&m));
         engine.close().await;
         drop(engine);
-        let own = std::env::current_exe().unwrap();
-        let mut host = std::process::Command::new(own.ancestors().nth(2).unwrap().join("examples/host"))
+        let mut host = std::process::Command::new(host_program())
             .arg(m.root())
             .arg(m.cgroup_parent())
             .stdin(std::process::Stdio::piped())

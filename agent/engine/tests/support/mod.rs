@@ -20,6 +20,13 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use nix::mount::{MntFlags, MsFlags};
 use nix::sched::{CloneFlags, unshare};
 
+/// Returns `examples/host`, which is built together with the tests. Cargo does not tell them where it is.
+pub fn host_program() -> PathBuf {
+    let own = std::env::current_exe().unwrap();
+    let mut candidates = own.ancestors().map(|directory| directory.join("examples/host"));
+    candidates.find(|program| program.is_file()).expect("the example `host` is built")
+}
+
 pub struct EngineTestHost {
     dir: tempfile::TempDir,
 }

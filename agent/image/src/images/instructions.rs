@@ -77,7 +77,7 @@ fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Error> {
         }
         "STOPSIGNAL" => {
             let good = rest.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-'));
-            config.stop_signal = Some(rest.to_owned()).filter(|_| good);
+            config.stop_signal = good.then(|| rest.to_owned());
             config.stop_signal.as_ref().ok_or_else(|| fail("invalid signal"))?;
         }
         "ONBUILD" => {

@@ -41,7 +41,7 @@ impl ImageStore {
             && let Some(index) = state.index(&reference.to_string())
             && (wanted.len() > 1 || self.is_index_complete(index)?)
         {
-            let tag = Some(tag).filter(|_| !options.by_digest);
+            let tag = (!options.by_digest).then_some(tag);
             let gathered = self.gather(index, &wanted, IndexCompleteness::Whole).await?;
             return self.push_index(&repository, gathered, tag, &lenders, &progress).await;
         }

@@ -150,7 +150,7 @@ impl ImageStore {
             documents.insert(gathered.descriptor.digest.clone(), gathered.bytes.clone());
             kept.push(gathered);
         }
-        let docker = Some(docker).filter(|_| format == SaveFormat::Docker);
+        let docker = (format == SaveFormat::Docker).then_some(docker);
         let created = wanted.iter().flat_map(|selection| &selection.images).filter_map(|id| self.creation_time(id));
         let written = self.write_layout(index, documents, blobs, docker, created.max().unwrap_or(0), writer).await;
         drop(kept);

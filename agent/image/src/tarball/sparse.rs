@@ -27,7 +27,7 @@ pub(super) fn old_gnu(block: &HeaderBlock, reader: &mut impl BufRead) -> Result<
 }
 
 fn pieces(field: &[u8], map: &mut SparseMap) -> Result<(), TarError> {
-    for piece in field.chunks_exact(24) {
+    for piece in field.as_chunks::<24>().0 {
         if piece[0] == 0 || map.len() >= MAX_SPARSE_SEGMENTS {
             break;
         }
@@ -41,7 +41,7 @@ pub(super) fn pairs(list: &[u64]) -> Result<SparseMap, TarError> {
     if !list.len().is_multiple_of(2) || list.len() / 2 > MAX_SPARSE_SEGMENTS {
         return Err(TarError::Sparse);
     }
-    Ok(list.chunks_exact(2).map(|p| (p[0], p[1])).collect())
+    Ok(list.as_chunks().0.iter().map(|&[offset, length]| (offset, length)).collect())
 }
 
 /// Reads PAX format 1.0: the map is text at the start of the data, padded to a block. Returns the map and its size in

@@ -27,7 +27,7 @@ const UDP_PROTOCOL: u8 = 17;
 /// Maximum number of concurrent flows; datagrams of further ones are dropped.
 const MAX_UDP_FLOWS: usize = 4096;
 /// A flow without datagrams for this long expires, as with connection tracking.
-const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A socket for the packets of one link.
@@ -199,7 +199,7 @@ fn headers(packet: &mut [u8], from: SocketAddrV4, to: SocketAddrV4) {
     ip[2..4].copy_from_slice(&length.to_be_bytes());
     ip[12..16].copy_from_slice(&from.ip().octets());
     ip[16..20].copy_from_slice(&to.ip().octets());
-    let sum = ip.chunks_exact(2).fold(0_u32, |sum, pair| sum + u32::from(u16::from_be_bytes([pair[0], pair[1]])));
+    let sum = ip.as_chunks().0.iter().fold(0_u32, |sum, pair| sum + u32::from(u16::from_be_bytes(*pair)));
     let sum = (sum & 0xffff) + (sum >> 16);
     let checksum = !((sum & 0xffff) + (sum >> 16)) as u16;
     ip[10..12].copy_from_slice(&checksum.to_be_bytes());
@@ -224,8 +224,7 @@ mod tests {
         headers(&mut packet, from, to);
         assert_eq!(parse(&packet), Some((UdpFlowKey { from, to }, &b"answer"[..])));
         // The sum over a correct header, with its checksum, has all bits set.
-        let words =
-            packet[..IP_HEADER_LEN].chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
+        let words = packet[..IP_HEADER_LEN].as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair)));
         let sum: u32 = words.sum();
         assert_eq!((sum & 0xffff) + (sum >> 16), 0xffff);
         packet[9] = 6;

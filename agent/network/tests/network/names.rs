@@ -66,7 +66,7 @@ fn name_server(address: &'static str) {
         reply.add_queries(query.queries.iter().cloned());
         if name.to_ascii() == "big.example." {
             for n in 0..20 {
-                let text = RData::TXT(TXT::new(vec![format!("{n:02}").repeat(50)]));
+                let text = RData::TXT(TXT::try_new([format!("{n:02}").repeat(50).into_bytes()].into_iter()).unwrap());
                 reply.add_answer(Record::from_rdata(name.clone(), 9, text));
             }
             if !whole {

@@ -122,7 +122,7 @@ impl MountTreeBuilder<'_> {
             return Err(StepError::mismatch(mismatch(mount, directory)));
         }
         check_target(target.as_fd(), mount)?;
-        let default = Some((self.default_propagation, true)).filter(|_| mount.options.propagation.is_empty());
+        let default = mount.options.propagation.is_empty().then_some((self.default_propagation, true));
         propagate(source.as_fd(), mount, default)?;
         change(source.as_fd(), mount)?;
         sys::attach(source.as_fd(), target.as_fd()).step_with(what)

@@ -34,7 +34,7 @@ const RUNTIME_PID_FILE: &str = "runtime.pid";
 const RUNTIME_PROCESS_FILE: &str = "runtime-process.json";
 const CONSOLE_SOCKET: &str = "console.sock";
 /// The time limit for a runtime command, so that a hanging command does not block the container's streams forever.
-const RUNTIME_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+const RUNTIME_COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
 /// The maximum number of bytes read from a runtime's own log.
 const MAX_RUNTIME_LOG_BYTES: u64 = 64 << 10;
 const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

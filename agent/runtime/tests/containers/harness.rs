@@ -42,10 +42,11 @@ impl From<Output> for RuntimeOutput {
     }
 }
 
-/// Returns the program under test, which is beside the directory of this test's executable.
+/// Returns the program under test, `examples/oci`. Cargo does not tell the tests where it is.
 pub fn program() -> PathBuf {
     let own = std::env::current_exe().unwrap();
-    own.parent().and_then(Path::parent).unwrap().join("examples/oci")
+    let mut candidates = own.ancestors().map(|directory| directory.join("examples/oci"));
+    candidates.find(|program| program.is_file()).expect("the example `oci` is built")
 }
 
 impl TestBundle {

@@ -28,7 +28,7 @@ const TRASH_DIR: &str = ".deleted";
 const EARLIER_TRASH_DIR: &str = ".replaced";
 const NOTE_FILE: &str = "deletion.json";
 
-const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
+const KEPT_FOR: Duration = Duration::from_hours(24);
 /// The trash takes at most this part of the disk.
 const MAX_PERCENT_OF_DISK: u64 = 25;
 /// The disk is low if less than both of these is free.

@@ -23,7 +23,7 @@ use super::{DeliveryError, WordedMessage};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(25);
 /// Generous, because a mail that is interrupted may have been sent nevertheless.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+const TRANSFER_TIMEOUT: Duration = Duration::from_mins(2);
 /// For what follows the result: the answer to `QUIT`, and the rest of an error message.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_STDERR_BYTES: u64 = 1024;

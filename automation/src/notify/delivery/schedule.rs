@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::error::Verdict;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(2);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+const MAX_RETRY_DELAY: Duration = Duration::from_mins(5);
+const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
 /// After this many failures, a round only sends messages that were never tried.
 const MAX_ROUND_FAILURES: usize = 3;
 /// Until a message has failed this often, later ones about its subject wait for it.

@@ -62,7 +62,7 @@ impl Simulation {
                     self.arrived.push(message.notice.subject.clone());
                     self.outbox.delivered(message, stored, now);
                 } else {
-                    let retry_after = (status == 429).then_some(Duration::from_secs(600));
+                    let retry_after = (status == 429).then_some(Duration::from_mins(10));
                     self.outbox.failed(message, &DeliveryError::Status { status, retry_after }, now, instant);
                 }
             }

@@ -152,7 +152,7 @@ pub(crate) fn labels(text: &[u8]) -> Labels {
 
 /// Returns the labels that describe how an image was built.
 pub(crate) fn build_labels(header: &BTreeMap<String, String>, architecture: &str) -> Labels {
-    let now = jiff::Zoned::now();
+    let now = jiff::ZonedDateTime::now();
     let mut labels = Labels::from([
         ("org.label-schema.schema-version".into(), "1.0".into()),
         ("org.label-schema.build-arch".into(), architecture.to_owned()),

@@ -155,7 +155,7 @@ impl SquashReader {
             let at = table.checked_add(index * 8).ok_or(SquashError::Damaged("invalid position of the fragments"))?;
             let block = u64::from_le_bytes(self.data.read(at, 8)?.try_into().expect("eight bytes were read"));
             let (block, _) = self.metadata(block)?;
-            found.extend(block.chunks_exact(16).map(|entry| {
+            found.extend(block.as_chunks::<16>().0.iter().map(|entry| {
                 let number =
                     |from: usize| u32::from_le_bytes([entry[from], entry[from + 1], entry[from + 2], entry[from + 3]]);
                 (u64::from(number(0)) | u64::from(number(4)) << 32, number(8))
@@ -249,7 +249,7 @@ impl SquashReader {
                 while left > 0 {
                     let part = left.min(2048);
                     let bytes = from.bytes(part as usize * 4)?;
-                    blocks.extend(bytes.chunks_exact(4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]])));
+                    blocks.extend(bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes));
                     left -= part;
                 }
                 InodeKind::File(FileData { start, size, fragment, blocks })

@@ -73,7 +73,7 @@ impl TlsFiles {
         let read = |path: &Path| -> Result<Vec<CertificateDer<'static>>, ClientError> {
             CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|err| fail(path, err.to_string()))
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = hoist_toolbox::tls::crypto_provider();
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|err| fail(&self.ca, err.to_string()))?;

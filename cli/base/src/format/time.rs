@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hoist_proto::unit;
-use jiff::{Timestamp, Zoned, civil, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, civil, tz::TimeZone};
 
 use crate::failure::Failure;
 
@@ -39,7 +39,7 @@ fn parse_at(flag: &str, text: &str, now: Timestamp) -> Result<String, Failure> {
             Ok(local) => local,
             Err(_) => text.parse::<civil::Date>().map_err(|_| fail())?.to_datetime(civil::Time::midnight()),
         };
-        local.to_zoned(TimeZone::system()).map_err(|_| fail())?.timestamp()
+        local.to_zoned_datetime(TimeZone::system()).map_err(|_| fail())?.timestamp()
     };
     Ok(format!("{}.{:09}", timestamp.as_second(), timestamp.subsec_nanosecond()))
 }
@@ -57,7 +57,7 @@ fn age(seconds: i64) -> Duration {
 /// Formats a time like Go: `2026-01-02 13:23:37 +0000 UTC`.
 pub fn go_timestamp(seconds: i64) -> String {
     match Timestamp::from_second(seconds) {
-        Ok(timestamp) => go(&timestamp.to_zoned(TimeZone::system())),
+        Ok(timestamp) => go(&timestamp.to_zoned_datetime(TimeZone::system())),
         Err(_) => String::new(),
     }
 }
@@ -65,7 +65,7 @@ pub fn go_timestamp(seconds: i64) -> String {
 /// Converts a time from the API's format to Go's, and keeps its fraction.
 pub fn go_timestamp_from_api(text: &str) -> String {
     let Ok(timestamp) = text.parse::<Timestamp>() else { return text.to_owned() };
-    let zoned = timestamp.to_zoned(TimeZone::UTC);
+    let zoned = timestamp.to_zoned_datetime(TimeZone::UTC);
     let fraction = format!("{:09}", timestamp.subsec_nanosecond());
     let fraction = fraction.trim_end_matches('0');
     let dot = if fraction.is_empty() { "" } else { "." };
@@ -75,11 +75,11 @@ pub fn go_timestamp_from_api(text: &str) -> String {
 /// Formats a time as in RFC 3339, in this machine's time zone: `2026-01-02T13:23:37Z`.
 pub fn rfc3339(seconds: i64) -> String {
     let Ok(timestamp) = Timestamp::from_second(seconds) else { return String::new() };
-    let text = timestamp.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
+    let text = timestamp.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
     text.strip_suffix("+00:00").map(|text| format!("{text}Z")).unwrap_or(text)
 }
 
-fn go(zoned: &Zoned) -> String {
+fn go(zoned: &ZonedDateTime) -> String {
     zoned.strftime("%Y-%m-%d %H:%M:%S %z %Z").to_string()
 }
 
@@ -87,7 +87,7 @@ fn go(zoned: &Zoned) -> String {
 pub fn rfc3339_nanos(nanos: i64) -> String {
     match Timestamp::from_nanosecond(i128::from(nanos)) {
         Ok(timestamp) => {
-            let text = timestamp.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S.%9f%:z").to_string();
+            let text = timestamp.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S.%9f%:z").to_string();
             text.strip_suffix("+00:00").map(|text| format!("{text}Z")).unwrap_or(text)
         }
         Err(_) => String::new(),

@@ -16,7 +16,7 @@ use crate::{
     replacement::Replacement,
 };
 
-const START_TIMEOUT: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_mins(2);
 /// The parts of `system check` without which a node cannot work. Other problems are warnings.
 const ESSENTIAL_PARTS: [&str; 3] = ["kernel", "storage", "ports"];
 

@@ -27,7 +27,7 @@ use crate::{
 pub(super) const LISTEN_ADDRESS: &str = "0.0.0.0:2377";
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A new manager first receives the cluster's whole state.
-const PROMOTION_TIMEOUT: Duration = Duration::from_secs(180);
+const PROMOTION_TIMEOUT: Duration = Duration::from_mins(3);
 
 #[derive(Debug)]
 pub(super) struct AddedNode {

@@ -21,9 +21,9 @@ const SESSION_SCRIPT: &str = include_str!("session.sh");
 /// Reads the script from standard input. It has no character that another login shell would interpret in quotes.
 const BOOTSTRAP: &str = r#"echo; echo "$1 0"; read -r size && eval "$(head -c "$size")""#;
 /// Longer than the script waits for its lock, and enough for a user to answer the questions of ssh.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(660);
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(11);
 /// How long a transfer may make no progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long ssh may take to print why the connection has ended.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: u64 = 16 << 20;

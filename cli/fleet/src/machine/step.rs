@@ -79,7 +79,7 @@ impl Machine {
         self.run("begin the installation", "start_step", &arguments).await?;
 
         // Installing and restoring each have the timeout, and each may have to stop a daemon that hangs.
-        let limit = timeout * 2 + Duration::from_secs(300);
+        let limit = timeout * 2 + Duration::from_mins(5);
         tokio::time::timeout(limit, self.follow_step(line)).await.map_err(|_| MachineError::Silent(limit))?
     }
 

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Managers keep a restarting node from being declared down for ten minutes at most.
-const MAX_TIMEOUT: Duration = Duration::from_secs(240);
+const MAX_TIMEOUT: Duration = Duration::from_mins(4);
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Installs a release on all nodes, or finishes that.

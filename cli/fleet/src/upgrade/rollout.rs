@@ -22,7 +22,7 @@ const PARALLEL_UPLOADS: usize = 8;
 /// How long the managers may take to see a node whose daemon is ready.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for stopping a daemon that hangs, and for copying files.
-const STEP_ALLOWANCE: Duration = Duration::from_secs(120);
+const STEP_ALLOWANCE: Duration = Duration::from_mins(2);
 
 #[derive(Debug)]
 pub(super) struct RolloutOptions {

@@ -19,7 +19,7 @@ use super::{
 use crate::{CommandResult, Context, Exit, failure::Failure};
 
 /// The queue keeps the job of a command that cannot reach it for this long.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(5);
 /// An open request does not move to a new leader, so it is replaced this often.
 const ATTENDANCE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);

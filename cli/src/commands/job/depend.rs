@@ -111,7 +111,7 @@ mod tests {
         let all = after(&["12", "end:3_4", "start:5+10m", "singleton"]).unwrap();
         assert_eq!(all.jobs[0], JobDependency { job: 12, ..JobDependency::default() });
         assert_eq!((all.jobs[1].index, all.jobs[1].when), (Some(4), JobCondition::End));
-        assert_eq!((all.jobs[2].delay, all.singleton, all.any), (Some(Duration::from_secs(600)), true, false));
+        assert_eq!((all.jobs[2].delay, all.singleton, all.any), (Some(Duration::from_mins(10)), true, false));
         let any = after(&["success:1?failure:2"]).unwrap();
         assert_eq!((any.any, any.jobs.len()), (true, 2));
         for wrong in [&["never:3"][..], &["x"], &["1_x"], &["1?2", "3"]] {

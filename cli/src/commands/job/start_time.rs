@@ -2,7 +2,7 @@
 
 use hoist_proto::{clock::Timestamp, unit};
 use jiff::{
-    ToSpan, Zoned,
+    ToSpan, ZonedDateTime,
     civil::{Date, DateTime, Time},
     tz::TimeZone,
 };
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 /// # Errors
 /// Returns an error that lists the supported forms if the text matches none of them.
 pub fn parse_time_flag(flag: &str, text: &str) -> Result<Timestamp, Failure> {
-    read(text, &Zoned::now()).ok_or_else(|| {
+    read(text, &ZonedDateTime::now()).ok_or_else(|| {
         Failure::usage(format!(
             "invalid --{flag} {text:?}: expected a date and time (2026-12-24T18:00), a time (16:00, tomorrow) or a duration \
              (90m, now+1hour)"
@@ -22,7 +22,7 @@ pub fn parse_time_flag(flag: &str, text: &str) -> Result<Timestamp, Failure> {
     })
 }
 
-fn read(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn read(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let text = text.trim();
     if let Ok(at) = text.parse::<Timestamp>() {
         return Some(at);
@@ -36,7 +36,7 @@ fn read(text: &str, now: &Zoned) -> Option<Timestamp> {
             _ => rest.is_empty().then(|| now.timestamp()),
         };
     }
-    let zoned = |at: DateTime| at.to_zoned(now.time_zone().clone()).ok().map(|at| at.timestamp());
+    let zoned = |at: DateTime| at.to_zoned_datetime(now.time_zone().clone()).ok().map(|at| at.timestamp());
     if let Some(time) = time(&lower) {
         // A time that has already passed today means tomorrow.
         let today = now.date().to_datetime(time);
@@ -120,7 +120,7 @@ fn date(text: &str) -> Option<Date> {
 
 /// Formats a time in this machine's time zone, in Slurm's format.
 pub fn local(at: Timestamp) -> String {
-    at.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S").to_string()
+    at.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S").to_string()
 }
 
 #[cfg(test)]
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn all_time_formats_are_parsed() {
-        let now: Zoned = "2026-12-21T15:30:00[UTC]".parse().unwrap();
+        let now: ZonedDateTime = "2026-12-21T15:30:00[UTC]".parse().unwrap();
         let at = |text| read(text, &now).map(|at| at.strftime("%d %H:%M:%S").to_string());
         for (text, expected) in [
             ("now+1hour", "21 16:30:00"),

@@ -6,7 +6,7 @@ mod text;
 
 use hoist_docker::dto::timeline::{TimelineResponse, TimelineRow};
 use hoist_toolbox::json;
-use jiff::{Timestamp, Zoned, civil, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, civil, tz::TimeZone};
 use serde_json::Value;
 
 use crate::{
@@ -102,14 +102,14 @@ async fn explain_empty(cx: &Context, args: &TimelineArgs) -> Result<String, Fail
 
 /// Also takes a time of day, because entries are shown with one.
 fn parse_time(flag: &str, text: &str) -> Result<String, Failure> {
-    match last_time_of_day(text, &Zoned::now()) {
+    match last_time_of_day(text, &ZonedDateTime::now()) {
         Some(moment) => Ok(moment.to_string()),
         None => time::parse(flag, text),
     }
 }
 
 /// Returns when the clock has last shown a time such as `03:00`.
-fn last_time_of_day(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn last_time_of_day(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let time = ["%H:%M:%S", "%H:%M"].into_iter().find_map(|format| civil::Time::strptime(format, text).ok())?;
     let day = if time <= now.time() { now.date() } else { now.date().yesterday().ok()? };
 
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn time_of_day_is_the_last_one_that_has_passed() {
-        let now = "2026-03-02T08:00:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::UTC);
+        let now = "2026-03-02T08:00:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(TimeZone::UTC);
 
         assert_eq!(last_time_of_day("03:00", &now), "2026-03-02T03:00:00Z".parse().ok());
         assert_eq!(last_time_of_day("22:10:05", &now), "2026-03-01T22:10:05Z".parse().ok());

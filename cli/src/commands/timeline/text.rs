@@ -3,7 +3,7 @@
 use hoist_cli_base::escape::{one_line, paint};
 use hoist_docker::dto::timeline::TimelineRow;
 use hoist_timeline::{Entry, Severity};
-use jiff::{Zoned, tz::TimeZone};
+use jiff::{ZonedDateTime, tz::TimeZone};
 
 use super::log_command::log_command;
 
@@ -29,7 +29,7 @@ impl TextLayout {
         let mut day = None;
 
         for row in rows {
-            let time = row.entry.time.to_zoned(self.zone.clone());
+            let time = row.entry.time.to_zoned_datetime(self.zone.clone());
             let this_day = (time.date(), time.offset());
             if day.replace(this_day) != Some(this_day) {
                 let gap = if text.is_empty() { "" } else { "\n" };
@@ -41,7 +41,7 @@ impl TextLayout {
         text
     }
 
-    fn row(&self, row: &TimelineRow, time: &Zoned, kind_columns: usize) -> String {
+    fn row(&self, row: &TimelineRow, time: &ZonedDateTime, kind_columns: usize) -> String {
         let is_bad = row.entry.severity > Severity::Info;
         let mark = if is_bad { '!' } else { ' ' };
         let colour = match row.entry.severity {
@@ -60,7 +60,7 @@ impl TextLayout {
         format!("{} {kind}{}\n", time.strftime("%H:%M:%S"), lines.join(&format!("\n{indent}")))
     }
 
-    fn sentence(&self, row: &TimelineRow, time: &Zoned) -> String {
+    fn sentence(&self, row: &TimelineRow, time: &ZonedDateTime) -> String {
         let Entry { subject, what, cause, user, node, .. } = &row.entry;
         let cause = cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
         let sentence = format!("{subject} {what}{cause}");
@@ -72,7 +72,7 @@ impl TextLayout {
         notes.extend(unnamed_node.map(|node| format!("on {node}")));
 
         if row.count > 1 {
-            let last = row.last_time.to_zoned(self.zone.clone());
+            let last = row.last_time.to_zoned_datetime(self.zone.clone());
             let format = if last.date() == time.date() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" };
             notes.push(format!("{} times until {}", row.count, last.strftime(format)));
         }

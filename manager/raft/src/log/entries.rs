@@ -7,7 +7,7 @@ use std::{collections::VecDeque, ops::Range};
 
 use protobuf::Message as _;
 use raft::eraftpb::Entry;
-use redb::ReadableDatabase as _;
+use redb::{ReadableDatabase as _, ReadableTable as _};
 
 use super::{ENTRIES_TABLE, LogPosition, RaftDiskLog, entry_place};
 use crate::LogError;

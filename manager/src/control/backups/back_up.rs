@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// A dump may print nothing while it writes a file of its own.
-const DUMP_STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+const DUMP_STALL_TIMEOUT: Duration = Duration::from_hours(1);
 const FROZEN_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a backup waits for services to start again after their data was undone.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);

@@ -26,7 +26,7 @@ use crate::{
     control::ControlError,
 };
 
-const DEFAULT_DRILL_TIMEOUT: Duration = Duration::from_secs(120);
+const DEFAULT_DRILL_TIMEOUT: Duration = Duration::from_mins(2);
 const REMEMBERED_DRILLS: usize = 200;
 /// Where the container finds the file `dump`.
 const DUMP_DIRECTORY: &str = "/backup";

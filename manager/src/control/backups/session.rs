@@ -26,7 +26,7 @@ use crate::{
     tasks::node_name,
 };
 
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(10);
 const LIST_STALL_TIMEOUT: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node that does not answer in this time ends the session by itself.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// Nodes before 0.7 do not say whether they get on.
-const OLDER_NODE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const OLDER_NODE_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// How the leader reaches nodes. Every request ends when its node is down.
 pub trait BackupNodes {

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// How long a failed command waits for healthy dependencies, and for the containers that are being replaced or started.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The services that commands are starting. One that ends must not withdraw what another still waits for.
 #[derive(Default)]

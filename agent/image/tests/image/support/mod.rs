@@ -110,7 +110,7 @@ impl LocalRegistry {
         }
         let index = serde_json::json!({"schemaVersion": 2, "mediaType": kind, "manifests": entries}).to_string();
         // A client requires a TLS provider, although this request uses plain HTTP.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = std::sync::Arc::unwrap_or_clone(hoist_toolbox::tls::crypto_provider()).install_default();
         let url = format!("http://127.0.0.1:{}/v2/{path}/manifests/{tag}", self.port);
         let request =
             reqwest::Client::builder().no_proxy().build().unwrap().put(url).header("content-type", kind.to_owned());

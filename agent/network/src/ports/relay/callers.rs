@@ -18,7 +18,7 @@ const MAX_DATAGRAM_BYTES: usize = 65535;
 /// Maximum number of concurrent clients of one port; datagrams of further ones are dropped.
 const MAX_CLIENTS_PER_PORT: usize = 1024;
 /// A client that has not sent anything for this long is forgotten, as with connection tracking.
-const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The socket between a client and the container, and whether the client has sent something recently.
 struct RootlessUdpFlow {

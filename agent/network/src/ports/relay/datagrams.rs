@@ -23,7 +23,7 @@ const MAX_DATAGRAM_BYTES: usize = 65535;
 /// Maximum number of concurrent clients of one port; datagrams of further ones are dropped.
 const MAX_CLIENTS_PER_PORT: usize = 1024;
 /// A client with no datagrams in either direction for this long is forgotten, as with connection tracking.
-const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A client, and the host address that it sent to. The response must come from that address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

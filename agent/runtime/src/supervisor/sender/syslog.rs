@@ -99,7 +99,7 @@ fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> 
 fn format(out: &mut Vec<u8>, settings: &SyslogSettings, zone: &TimeZone, line: &ForwardedLine<'_>) -> io::Result<()> {
     let priority = settings.facility * 8 + if line.error { SEVERITY_ERROR } else { SEVERITY_INFO };
     let (host, tag, pid) = (&settings.host_name, &settings.tag, std::process::id());
-    let now = line.time.to_zoned(zone.clone());
+    let now = line.time.to_zoned_datetime(zone.clone());
     let plain = || now.strftime("%b %e %H:%M:%S");
     match settings.format {
         SyslogFormat::Unix => write!(out, "<{priority}>{} {tag}[{pid}]: ", plain())?,

@@ -18,7 +18,7 @@ pub(super) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
 /// Builds the TLS configuration from the files that the settings name.
 pub(super) fn config(settings: &SyslogTls) -> io::Result<Arc<ClientConfig>> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = hoist_toolbox::tls::crypto_provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;

@@ -127,7 +127,7 @@ pub fn exit_code_and_signal(job: &Job) -> (i32, i32) {
 /// Formats a time as `SLURM_TIME_FORMAT` says, if that is a format of `strftime`.
 pub fn local(at: Timestamp) -> String {
     let format = std::env::var("SLURM_TIME_FORMAT").ok().filter(|format| format.contains('%'));
-    let zoned = at.to_zoned(jiff::tz::TimeZone::system());
+    let zoned = at.to_zoned_datetime(jiff::tz::TimeZone::system());
     format.and_then(|format| jiff::fmt::strtime::format(format, &zoned).ok()).unwrap_or_else(|| start_time::local(at))
 }
 

@@ -74,7 +74,7 @@ pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     let (mut since, until) = (at("starttime")?, at("endtime")?);
     if since.is_none() && !options.has("jobs") {
         // Slurm also shows only today's jobs by default.
-        since = jiff::Zoned::now().start_of_day().ok().map(|day| day.timestamp());
+        since = jiff::ZonedDateTime::now().start_of_day().ok().map(|day| day.timestamp());
     }
     let states = options.list("state");
     jobs.retain(|job| {
