@@ -231,7 +231,7 @@ async fn with_json_error(response: Response) -> Response {
     }
 }
 
-const API_VERSION: &str = "1.56";
+const API_VERSION: &str = "1.57";
 
 #[cfg(test)]
 mod tests {

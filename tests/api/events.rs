@@ -59,6 +59,22 @@ fn container_start_and_exit_emit_network_and_volume_events() {
 }
 
 #[test]
+fn an_exit_says_whether_a_restart_follows() {
+    let host = TestHost::new();
+    host.busybox();
+
+    host.hoist(&["run", "-d", "--name", "crash", "--restart", "on-failure:1", "busybox", "false"]).ok();
+    assert!(support::wait_until(|| event_lines(&host, &["event=die"]).len() == 2));
+    host.hoist(&["run", "-d", "--name", "idle", "--restart", "always", "busybox", "sleep", "1000"]).ok();
+    host.hoist(&["restart", "-t", "0", "idle"]).ok();
+    host.hoist(&["stop", "-t", "0", "idle"]).ok();
+
+    let exits = event_lines(&host, &["event=die"]);
+    let endings: Vec<&str> = exits.iter().map(|line| line.split_once("name=").unwrap().1).collect();
+    assert_eq!(endings, ["crash restarting=true", "crash", "idle restarting=true", "idle"]);
+}
+
+#[test]
 fn none_and_host_networks_and_anonymous_volumes_emit_events() {
     let host = TestHost::new();
     host.busybox();

@@ -63,7 +63,7 @@ fn api_handles_versions_errors_and_bad_input() {
     let host = TestHost::new();
     let ping = exchange(&host, &request("GET", "/_ping", ""));
     assert!(ping.starts_with("HTTP/1.1 200 OK"), "{ping}");
-    assert!(ping.contains("api-version: 1.56") && ping.ends_with("OK"), "{ping}");
+    assert!(ping.contains("api-version: 1.57") && ping.ends_with("OK"), "{ping}");
     for (method, path, body, status, message) in [
         ("GET", "/v1.23/info", "", 400, "client version 1.23 is too old"),
         ("GET", "/v1.99/info", "", 400, "client version 1.99 is too new"),

@@ -20,7 +20,7 @@ impl ApiVersion {
     /// The oldest supported version.
     pub const OLDEST: Self = Self(1, 24);
     /// The newest supported version, which also applies to paths without a version.
-    pub const NEWEST: Self = Self(1, 56);
+    pub const NEWEST: Self = Self(1, 57);
 }
 
 impl fmt::Display for ApiVersion {

@@ -59,6 +59,8 @@ pub(crate) struct ContainerCell {
     pub gone: bool,
     /// Whether a call is stopping the container, so that its exit is not a failure.
     pub stopping: bool,
+    /// Whether the call that is stopping the container will start it again.
+    pub stops_to_restart: bool,
     /// Whether a failed probe is ending the current run, after which the container restarts whatever its policy is.
     pub failed_probe: bool,
     /// Whether the timeline already shows that this run has been out of memory.
@@ -127,6 +129,7 @@ impl ContainerHandle {
                 removed: false,
                 gone: false,
                 stopping: false,
+                stops_to_restart: false,
                 failed_probe: false,
                 has_recorded_oom: false,
                 is_checkpointed: false,

@@ -130,7 +130,7 @@ impl EngineInner {
             return Ok(());
         }
         let ran = exit.finished_at.duration_since(exit.started_at).as_secs().max(0);
-        let died = actor(handle, &[("exitCode", exit.code.to_string()), ("execDuration", ran.to_string())]);
+        let mut died = actor(handle, &[("exitCode", exit.code.to_string()), ("execDuration", ran.to_string())]);
         let end = |cell: &mut ContainerCell| {
             let policy =
                 if std::mem::take(&mut cell.failed_probe) { RestartPolicy::Always } else { record.spec.restart };
@@ -148,6 +148,9 @@ impl EngineInner {
             cell.exits += 1;
             if next.is_some() {
                 cell.care = tokio_util::sync::CancellationToken::new();
+            }
+            if (next.is_some() || cell.stops_to_restart) && !self.closing.is_cancelled() {
+                died.attributes.insert("restarting".to_owned(), "true".to_owned());
             }
             // Publish the event before callers that wait for the exit can cause further events.
             self.events.publish("container", "die", died);

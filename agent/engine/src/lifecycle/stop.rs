@@ -208,7 +208,11 @@ impl EngineInner {
             status if status.is_up() => {
                 // What could not start again keeps running.
                 self.check_data(&handle.record()).await?;
-                self.stop_locked(&handle, options).await?;
+
+                handle.cell().stops_to_restart = true;
+                let stopped = self.stop_locked(&handle, options).await;
+                handle.cell().stops_to_restart = false;
+                stopped?;
                 self.publish(&handle, "stop", &[]);
             }
             ContainerStatus::Restarting => handle.cell().care.cancel(),
