@@ -54,6 +54,8 @@ async fn sweep(store: hoist_volume::VolumeStore) {
 /// What the nodes have in their trash, the latest first.
 struct ClusterTrash {
     volumes: Vec<(Node, DeletedVolume)>,
+    /// Those that the caller may not see.
+    hidden: Vec<DeletedVolume>,
     warnings: Vec<String>,
 }
 
@@ -68,7 +70,8 @@ impl ClusterTrash {
         let warning = |node: &Node| {
             format!("node {} was not asked: it is down, or runs an older version (id {})", node.display_name(), node.id)
         };
-        let mut trash = Self { volumes: Vec::new(), warnings: absent.iter().map(warning).collect() };
+        let mut trash =
+            Self { volumes: Vec::new(), hidden: Vec::new(), warnings: absent.iter().map(warning).collect() };
 
         for (node, answer) in nodes.iter().zip(answers) {
             match answer {
@@ -76,7 +79,10 @@ impl ClusterTrash {
                 Err(error) => trash.warnings.push(chain(&error)),
             }
         }
-        trash.volumes.retain(|(_, volume)| control.may(ProjectRole::View, volume.project.as_deref()));
+
+        let hidden =
+            trash.volumes.extract_if(.., |(_, volume)| !control.may(ProjectRole::View, volume.project.as_deref()));
+        trash.hidden = hidden.map(|(_, volume)| volume).collect();
         trash.volumes.sort_by_key(|(_, volume)| std::cmp::Reverse(volume.deleted));
         Ok(trash)
     }
@@ -95,6 +101,16 @@ impl ClusterTrash {
         }
         found
     }
+
+    /// Returns why a later volume with the name of this one may have been passed over, if one may.
+    fn doubt_about(&self, latest: &DeletedVolume) -> Option<String> {
+        let name = &latest.name;
+        if self.hidden.iter().any(|other| other.name == *name && other.deleted > latest.deleted) {
+            return Some(format!("a later {name} was deleted that only an admin can bring back"));
+        }
+
+        self.warnings.first().map(|silence| format!("{silence}, and it may have a later {name}"))
+    }
 }
 
 /// `GET /hoist/v1/deleted-volumes`
@@ -104,7 +120,7 @@ pub async fn list(State(state): State<ApiState>) -> Result<Json<DeletedVolumeLis
         return Ok(Json(DeletedVolumeList { volumes, warnings: Vec::new() }));
     };
 
-    let ClusterTrash { volumes, warnings } = ClusterTrash::read(&state, &control).await?;
+    let ClusterTrash { volumes, warnings, .. } = ClusterTrash::read(&state, &control).await?;
     let with_node = |(node, volume): (Node, _)| DeletedVolume { node_name: node.display_name().to_owned(), ..volume };
     Ok(Json(DeletedVolumeList { volumes: volumes.into_iter().map(with_node).collect(), warnings }))
 }
@@ -123,9 +139,9 @@ pub async fn undelete(
     let trash = ClusterTrash::read(&state, &control).await?;
     let mut copies = trash.latest(&wanted);
     let Some((node, latest)) = copies.first() else { return Err(hoist_volume::Error::NotDeleted(wanted).into()) };
-    if let Some(silence) = trash.warnings.first().filter(|_| latest.id != wanted) {
+    if let Some(doubt) = trash.doubt_about(latest).filter(|_| latest.id != wanted) {
         return Err(ApiError::unavailable(format!(
-            "{silence}, and it may have a later {wanted}; to take the one of node {}, name its id: {}",
+            "{doubt}; to take the one of node {}, name its id: {}",
             node.display_name(),
             latest.id
         )));

@@ -1,6 +1,6 @@
 //! Rights apply to what a project has left behind: backups, deleted volumes, kept logs and the requests to its routes.
 
-use super::Team;
+use super::{IDLE, Team};
 use crate::support::{run, wait_until};
 
 fn database(project: &str) -> String {
@@ -76,4 +76,37 @@ fn a_restore_with_restart_stops_no_service_of_another_project() {
     assert!(wait_until(|| !team.m1("ps").stdout.contains("reader")));
     ci.hoist("backup restore shop_data --restart").ok();
     ci.wait_for("compose exec -T db cat /data/rows", "rows of shop");
+}
+
+#[test]
+fn a_deployer_undoes_a_restore() {
+    let team = Team::new(1, 0);
+    team.m1("backup target add offsite $PWD/offsite").ok();
+    let ci = team.user("ci", "shop");
+    ci.up(&database("shop")).ok();
+    ci.wait_for("compose logs", "rows of shop");
+    ci.sh("hoist backup run shop_data; hoist compose exec -T db sh -c 'echo later > /data/newest'").ok();
+    ci.hoist("backup restore shop_data --restart").ok();
+
+    ci.sh("hoist down; hoist volume rm shop_data; hoist volume undelete shop_data; hoist up -d").ok();
+
+    assert_eq!(ci.hoist("compose exec -T db cat /data/newest").ok(), "later\n");
+    assert!(ci.hoist("volume ls").ok().contains("shop_data"), "the volume is still the project's");
+}
+
+#[test]
+fn undelete_does_not_pass_over_a_later_volume_that_the_deployer_cannot_see() {
+    let team = Team::new(1, 0);
+    team.m1("backup target add offsite $PWD/offsite").ok();
+    let ci = team.user("ci", "shop");
+    ci.up(&database("shop")).ok();
+    ci.hoist("down -v").ok();
+
+    team.write(
+        "other.yaml",
+        &format!("services: {{db: {{{IDLE}, volumes: [data:/data]}}}}\nvolumes: {{data: {{name: shop_data}}}}"),
+    );
+    team.shell("m1", "hoist compose -p other -f other.yaml up -d; hoist compose -p other -f other.yaml down -v").ok();
+
+    ci.is_refused("volume undelete shop_data", "only an admin can bring back");
 }

@@ -104,4 +104,18 @@ mod tests {
         }
         assert_eq!(store.deleted().len(), 1);
     }
+
+    #[test]
+    fn the_copy_in_the_trash_belongs_to_its_volume_s_project() {
+        let root = tempfile::tempdir().unwrap();
+        let store = VolumeStore::open(root.path()).unwrap();
+        let names = ["data".to_owned()];
+        let labels = [(hoist_proto::label::PROJECT.to_owned(), "shop".to_owned())].into();
+        store.create(VolumeSpec { name: "data".into(), labels, ..VolumeSpec::default() }).unwrap();
+
+        store.save_checkpoint("one", &names).unwrap();
+        store.end_checkpoint("one", &names, true).unwrap();
+
+        assert_eq!(store.deleted()[0].project.as_deref(), Some("shop"));
+    }
 }

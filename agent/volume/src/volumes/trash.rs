@@ -12,7 +12,7 @@ use hoist_proto::{
     clock::{Clock, SystemClock, Timestamp},
     spec::{Claim, DataKind, DeletedVolume, DeletionCause, VolumeSpec},
 };
-use hoist_toolbox::json;
+use hoist_toolbox::{CleanUp, json};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -101,6 +101,8 @@ impl VolumeStore {
 
     /// Moves a directory with a volume's files to the trash, and returns where it is. The caller holds the entries' lock.
     pub(super) fn move_to_trash(&self, dir: &Path, name: &str, cause: DeletionCause) -> Result<PathBuf, Error> {
+        self.add_missing_record(dir, name).or_warn("note the labels of a deleted volume", name);
+
         let trash = self.inner.root.join(TRASH_DIR);
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&trash)?;
         let place = trash.join(format!("{}-{name:.200}", SystemClock.now().as_millisecond()));
@@ -121,6 +123,14 @@ impl VolumeStore {
         deletion_entry(name, read_record(&place).as_ref(), what).because(cause.to_string()).record();
         self.inner.trash_filled.notify_one();
         Ok(place)
+    }
+
+    /// Gives files that were exchanged out of a volume that volume's record, which says whose they are.
+    fn add_missing_record(&self, dir: &Path, name: &str) -> std::io::Result<()> {
+        match read_record(&self.inner.root.join(name)) {
+            Some(volume) if read_record(dir).is_none() => write(dir, &volume),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the trash, the oldest first.
