@@ -11,6 +11,9 @@ use hoist_toolbox::json;
 
 use super::error::ApiError;
 
+/// The parameter by which the access check says that a container may not start again once it has exited.
+pub const QUEUED_FLAG: &str = "hoist-queued";
+
 /// The query of a request. A name may occur several times; unknown ones are ignored, as the API specifies.
 #[derive(Debug, Clone, Default)]
 pub struct QueryParams(Vec<(String, String)>);

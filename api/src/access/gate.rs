@@ -269,7 +269,8 @@ impl Passage {
         let creates_exec = request.uri().path().starts_with("/containers/") && request.uri().path().ends_with("/exec");
 
         // The node of a container may be a worker, which knows no rules.
-        if matches!(right.need, Need::Role(_, Subject::Container | Subject::Inside | Subject::Exec)) {
+        if matches!(right.need, Need::Role(_, Subject::Container | Subject::Started | Subject::Inside | Subject::Exec))
+        {
             client_identity::mark_authorized(&mut request);
         }
         request.extensions_mut().insert(RequestProject(project.clone().unwrap_or_default()));

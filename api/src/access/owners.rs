@@ -14,7 +14,7 @@ use axum::{
     http::{Extensions, StatusCode, header},
     response::Response,
 };
-use hoist_manager::control::ControlApi;
+use hoist_manager::control::{ControlApi, StartPermission};
 use hoist_proto::{
     label,
     spec::{
@@ -32,7 +32,7 @@ use crate::{
     client_identity::ClientIdentity,
     dto::{exec::ExecBody, session::ExecSessionRequest},
     error::ApiError,
-    params::QueryParams,
+    params::{QUEUED_FLAG, QueryParams},
     proxy::{self, workers},
     version::ApiVersion,
 };
@@ -148,7 +148,7 @@ pub(super) async fn locate(
             check.of_shareable(&name, control.project_owning(ResourceKind::Volume, &name).await, missing)?
         }
         Subject::Network => return locate_network(state, control, check, &name, request).await,
-        Subject::Container | Subject::Inside => {
+        Subject::Container | Subject::Started | Subject::Inside => {
             if query.raw("checkpoint").or(query.raw("checkpoint-dir")).is_some_and(|value| !value.is_empty()) {
                 return Err(forbidden("starting from a checkpoint needs an admin"));
             }
@@ -261,6 +261,13 @@ async fn locate_container(
         control.check_within_rule(&confinement, &found.spec, found.queue.as_deref()).await?;
     }
 
+    if subject == Subject::Started
+        && let Some(confinement) = control.confinement(&project)?
+        && control.check_start(&confinement, &found.id, &found.spec).await? == StartPermission::WhileRunning
+    {
+        add_flag(&mut request, QUEUED_FLAG)?;
+    }
+
     let Some(session) = session else { return Located::with_id(request, project, &found.id) };
     let bytes = serde_json::to_vec(&ExecSessionRequest { container: found.id, ..session });
     let bytes = bytes.map_err(|error| ApiError::internal(error.to_string()))?;
@@ -268,6 +275,15 @@ async fn locate_container(
     request.headers_mut().insert(header::CONTENT_LENGTH, bytes.len().into());
     *request.body_mut() = bytes.into();
     Ok(Located::as_it_is(request, Some(project)))
+}
+
+/// Adds a parameter to the query, which also reaches a container's node if that is another.
+fn add_flag(request: &mut Request, name: &str) -> Result<(), ApiError> {
+    let separator = if request.uri().query().is_some() { '&' } else { '?' };
+    let uri = format!("{}{separator}{name}=1", request.uri());
+
+    *request.uri_mut() = uri.parse().map_err(|_| ApiError::bad_request("invalid path"))?;
+    Ok(())
 }
 
 #[derive(Debug)]

@@ -31,6 +31,8 @@ pub enum Subject {
     Container,
     /// A container in which the caller runs something or reads files, so it must not exceed the project's rule.
     Inside,
+    /// A container that the caller starts, so it must not get what the queue or the project's rule has not counted.
+    Started,
     /// A process that the same user has created.
     Exec,
     Volume,

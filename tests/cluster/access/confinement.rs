@@ -214,3 +214,34 @@ fn a_deployer_enters_a_container_with_queued_gpus_as_long_as_the_rule_grants_the
     team.set_rules(RULES);
     ci.is_refused("compose exec -T llm true", "queued_gpus");
 }
+
+#[test]
+fn starting_a_container_by_hand_gives_no_gpu_outside_the_queue() {
+    let team = Team::in_lab(ShopLab::with_gpus(1), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "queued_gpus: 1"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}], x-hoist-queue: {{user: ci}}}}}}")).ok();
+    ci.wait_for("compose exec -T llm echo inside", "inside");
+    ci.sh("hoist compose restart; hoist compose stop").ok();
+
+    ci.is_refused("start shop-llm-1", "turn in the queue");
+    ci.is_refused("restart shop-llm-1", "turn in the queue");
+
+    ci.hoist("compose start").ok();
+    ci.wait_for("compose exec -T llm echo inside", "inside");
+}
+
+#[test]
+fn starting_containers_by_hand_keeps_within_the_rule_s_gpus() {
+    let team = Team::in_lab(ShopLab::with_gpus(3), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 2"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}]}}}}")).ok();
+    ci.sh("hoist compose run -d --name shop-one llm; hoist stop shop-one; hoist compose run -d --name shop-two llm")
+        .ok();
+
+    ci.is_refused("start shop-one", "may have 2 GPUs, and asks for 3");
+
+    ci.sh("hoist restart shop-two; hoist stop shop-two; hoist start shop-one").ok();
+    ci.sh("hoist compose stop llm; hoist start shop-llm-1").ok();
+}

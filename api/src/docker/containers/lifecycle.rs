@@ -12,11 +12,23 @@ use hoist_proto::spec::Claim;
 use hoist_toolbox::{CleanUp, blocking};
 
 use crate::{
-    ApiState, docker::compose_client::hook_runner, dto::container::ContainersPruned, error::ApiError,
-    params::QueryParams, version::ApiVersion,
+    ApiState,
+    docker::compose_client::hook_runner,
+    dto::container::ContainersPruned,
+    error::ApiError,
+    params::{QUEUED_FLAG, QueryParams},
+    version::ApiVersion,
 };
 
 type StatusResult = Result<StatusCode, ApiError>;
+
+async fn check_place_in_queue(state: &ApiState, id: &str, params: &QueryParams) -> Result<(), ApiError> {
+    if params.raw(QUEUED_FLAG).is_none() || state.engine.inspect(id).await?.state.status.is_up() {
+        return Ok(());
+    }
+
+    Err(ApiError::conflict("the container has to wait for its turn in the queue: use \"hoist compose start\""))
+}
 
 pub async fn start(
     State(state): State<ApiState>,
@@ -25,6 +37,8 @@ pub async fn start(
     params: QueryParams,
 ) -> StatusResult {
     super::attach::detach_keys(&params)?;
+    check_place_in_queue(&state, &id, &params).await?;
+
     let dir = params.text("checkpoint-dir");
     if let Some(checkpoint) = params.text("checkpoint") {
         state.engine.restore(&id, checkpoint, dir.map(AsRef::as_ref)).await?;
@@ -68,6 +82,7 @@ pub async fn restart(
     headers: HeaderMap,
     params: QueryParams,
 ) -> StatusResult {
+    check_place_in_queue(&state, &id, &params).await?;
     state.engine.restart(&id, stop_options(version, &headers, &params)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -6,6 +6,7 @@
 //! - `container` and `service`: the settings. `objects`: whose the volumes, networks, secrets and hosts are.
 //! - `request`: what must be refused before the daemon reads a file or fetches an image.
 //! - `standalone`: containers, volumes and networks that go straight to the engine, as for `compose run`.
+//! - `start`: existing containers that a user starts without the managers.
 //! - `job_images`: the other direction, in which a user of the queue asks for a project's image.
 
 mod container;
@@ -14,6 +15,7 @@ mod objects;
 mod request;
 mod service;
 mod standalone;
+mod start;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +26,8 @@ use hoist_store::Tables;
 
 pub(super) use self::{objects::is_under_rules, request::check_project, standalone::objects_of};
 use super::ControlError;
+
+pub use start::StartPermission;
 
 /// The volumes and networks that some node has, each with the project in its labels.
 pub(crate) type FoundObjects = BTreeMap<(ResourceKind, String), Option<String>>;

@@ -231,8 +231,9 @@ impl<'a> Review<'a> {
                 self.confinement.project, limits.queued_gpus, self.confinement.rights.user, limits.gpus, self.confinement.entry
             ));
         } else if wanted > limits.gpus.into() {
+            let key = if charged == all { "queued_gpus" } else { "gpus" };
             self.refusals.push(format!(
-                "project {} may have {} GPUs, and asks for {wanted}: an admin can set gpus: {wanted} in projects.{} of the access rules",
+                "project {} may have {} GPUs, and asks for {wanted}: an admin can set {key}: {wanted} in projects.{} of the access rules",
                 self.confinement.project, self.confinement.limits.gpus, self.confinement.entry
             ));
         }

@@ -22,7 +22,7 @@ pub(in crate::control) fn objects_of(container: &ContainerSpec) -> impl Iterator
 }
 
 impl ControlApi {
-    fn review(
+    pub(super) fn review(
         &self,
         confinement: &Confinement,
         found: &FoundObjects,
@@ -50,11 +50,7 @@ impl ControlApi {
             mount.labels.entry(label::PROJECT.to_owned()).or_insert_with(|| confinement.project.clone());
         }
 
-        let running = self.inner.images.containers(&confinement.project).await.unwrap_or_default();
-        let running =
-            running.iter().filter(|other| other.label(label::TASK).is_none() && !other.status.state.is_final());
-        let gpus_of_others: u64 = running.map(|other| gpus_of(&other.spec)).sum();
-
+        let gpus_of_others = self.gpus_outside_services(&confinement.project, None).await;
         let found = self.find_objects(objects_of(spec).collect()).await;
         self.review(confinement, &found, |review| {
             review.container(spec);
@@ -68,6 +64,15 @@ impl ControlApi {
                 review.gpus(gpus_of(spec).saturating_add(gpus_of_others));
             }
         })
+    }
+
+    /// Counts the GPUs of a project's unfinished containers that belong to no task, except the one with this id.
+    pub(super) async fn gpus_outside_services(&self, project: &str, except: Option<&str>) -> u64 {
+        let mut containers = self.inner.images.containers(project).await.unwrap_or_default();
+        containers.retain(|container| container.label(label::TASK).is_none() && !container.status.state.is_final());
+        containers.retain(|container| Some(container.id.as_str()) != except);
+
+        containers.iter().map(|container| gpus_of(&container.spec)).sum()
     }
 
     async fn choose_images(&self, confinement: &Confinement, spec: &mut ContainerSpec) -> Result<(), ControlError> {

@@ -1,0 +1,83 @@
+//! `hoist start` and `hoist restart` go straight to the engine, which knows neither the queue nor the project's rule.
+
+use hoist_proto::{
+    label,
+    spec::{Confinement, ContainerSpec, Task, TaskState},
+};
+use hoist_store::{RecordIndex, Tables};
+
+use super::{FoundObjects, service::gpus_of};
+use crate::{
+    control::{ControlApi, ControlError},
+    tasks::newest_by_slot,
+};
+
+/// When a user may start a container, or start it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StartPermission {
+    Always,
+    /// With its exit it loses its place in the queue, which only its node knows of at once.
+    WhileRunning,
+}
+
+/// What the managers' records say about a container.
+enum Standing {
+    /// It is a replica that the project's rule counts.
+    Counted,
+    /// It is a replica that has its turn in the queue.
+    Admitted,
+    /// Its service has given up its place in the queue, or waits for one.
+    OutsideQueue,
+    /// It has been replaced, or never belonged to a service.
+    Unknown,
+}
+
+fn standing(tables: &Tables, project: &str, container: &str) -> Standing {
+    let is_its_task = |task: &Task| task.status.container_id.as_deref() == Some(container);
+    let is_running = |task: &Task| task.desired <= TaskState::Running && task.status.state == TaskState::Running;
+    let mut tasks = tables.tasks().by(RecordIndex::Project, project);
+    if let Some(task) = tasks.find(|task| is_its_task(task) && is_running(task)) {
+        return if task.spec.queue.is_some() { Standing::Admitted } else { Standing::Counted };
+    }
+
+    let services = tables.services().by(RecordIndex::Project, project);
+    let mut replicas = services.flat_map(|service| newest_by_slot(tables, &service.id).into_values());
+    match replicas.find(|task| is_its_task(task)) {
+        Some(task) if task.spec.queue.is_some() => Standing::OutsideQueue,
+        Some(_) => Standing::Counted,
+        None => Standing::Unknown,
+    }
+}
+
+impl ControlApi {
+    /// Refuses to start a container that would get what neither the queue nor the project's rule has counted.
+    #[hoist_toolbox::boxed]
+    pub async fn check_start(
+        &self,
+        confinement: &Confinement,
+        id: &str,
+        spec: &ContainerSpec,
+    ) -> Result<StartPermission, ControlError> {
+        let project = &confinement.project;
+        let gpus = gpus_of(spec);
+        let is_one_off = spec.labels.get(label::ONE_OFF).is_some_and(|value| value == "True");
+        let refusal = |why: &str| {
+            Err(ControlError::Forbidden(format!("{why}: start its service with \"hoist compose -p {project} start\"")))
+        };
+
+        match self.inner.store.view(|tables| standing(tables, project, id)) {
+            Standing::Counted => Ok(StartPermission::Always),
+            Standing::Admitted => Ok(StartPermission::WhileRunning),
+            Standing::OutsideQueue => refusal("the container has to wait for its turn in the queue"),
+            Standing::Unknown if gpus == 0 => Ok(StartPermission::Always),
+            Standing::Unknown if is_one_off => {
+                let gpus_of_others = self.gpus_outside_services(project, Some(id)).await;
+                self.review(confinement, &FoundObjects::default(), |review| {
+                    review.gpus(gpus.saturating_add(gpus_of_others));
+                })?;
+                Ok(StartPermission::Always)
+            }
+            Standing::Unknown => refusal("the container has GPUs, and is no current replica"),
+        }
+    }
+}
