@@ -100,11 +100,25 @@ fn by_name(task: &Task) -> TaskNameKey {
 
 pub(crate) struct TaskLoopHandle {
     task: watch::Sender<Task>,
+    /// The state from which the loop has set out, and in which it is until its first report.
+    first_state: TaskState,
     /// Cancelled when the task is no longer assigned.
     pub(crate) forget: CancellationToken,
     /// Set before `forget` is cancelled if the container must stay.
     pub(crate) left_alone: Arc<AtomicBool>,
     ended: JoinHandle<()>,
+}
+
+impl TaskLoopHandle {
+    /// The managers may know of an end that the last agent has not saved. The loop will then stop the container once more,
+    /// so the task has not ended for those that wait for it.
+    fn unreported_status(&self) -> TaskStatus {
+        let mut status = self.task.borrow().status.clone();
+        if status.state.is_final() {
+            status.state = self.first_state;
+        }
+        status
+    }
 }
 
 impl Worker {
@@ -466,6 +480,7 @@ impl Worker {
     fn spawn(&self, task: Task) -> TaskLoopHandle {
         let forget = self.inner.cancel.child_token();
         let span = tracing::info_span!(parent: None, "task", name = task.name, id = %task.id);
+        let first_state = task.status.state;
         let (sender, receiver) = watch::channel(task);
         let left_alone = Arc::new(AtomicBool::new(false));
         let driver = task::TaskDriver::new(self.clone(), receiver, left_alone.clone());
@@ -474,7 +489,7 @@ impl Worker {
             // `forget` does not interrupt a step: a half-created container is worse than an extra one.
             driver.run(token).instrument(span).await;
         });
-        TaskLoopHandle { task: sender, forget, left_alone, ended }
+        TaskLoopHandle { task: sender, first_state, forget, left_alone, ended }
     }
 
     /// Waits for the task loops, which have been told to stop.
@@ -491,8 +506,9 @@ impl Worker {
         let others = tasks.by_name.range(first..last).map(|(.., id)| id).filter(|id| **id != task.id);
 
         let describe = |id: &TaskId| {
-            let other = tasks.running.get(id)?.task.borrow();
-            Some((other.desired, self.reports().get(id).unwrap_or_else(|| other.status.clone())))
+            let other = tasks.running.get(id)?;
+            let status = self.reports().get(id).unwrap_or_else(|| other.unreported_status());
+            Some((other.task.borrow().desired, status))
         };
         others.filter_map(describe).collect()
     }

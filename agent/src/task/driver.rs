@@ -173,6 +173,13 @@ impl TaskDriver {
         }
         self.take_slot_name(task).await;
 
+        // A single machine starts a task without saving it first, so only its manager knows whose the container is now.
+        let is_on_one_machine = self.worker.inner.records.data_path().is_none();
+        if task.desired > TaskState::Running && is_on_one_machine && !self.worker.is_confirmed() {
+            self.worker.wait_until_confirmed().await;
+            return NextStep::Again;
+        }
+
         let state = self.status.state;
         match task.desired {
             TaskState::Remove => return self.remove(task).await,

@@ -111,6 +111,12 @@ impl TaskDriver {
         }
         self.thaw_to_stop(task).await;
         self.drain(task).await;
+        // The successor may have become known during that wait.
+        if self.shares_container_with_successor(task) {
+            self.give_up_container();
+            return NextStep::Again;
+        }
+
         self.save_checkpoint(task).await;
         // Without a cause, the task was taken from its node, and its job waits again.
         self.announce_stop(task, task.job_orders.stop_cause.or(Some(StopCause::Requeue))).await;

@@ -26,6 +26,7 @@ use super::UnreachableDispatchers;
 use crate::{
     Machine, ManagerConnection, NetworkChanges, NodeConfig,
     claims::ClaimReporter,
+    records::SavedAssignments,
     task::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
     testing::task,
     worker::Worker,
@@ -363,4 +364,36 @@ async fn a_saved_task_does_not_stop_the_container_of_a_successor_that_was_not_sa
     sleep(STOP_TIME * 3).await;
 
     assert_eq!(*machine.history.lock().unwrap(), ["web running"]);
+}
+
+/// Runs a task, and returns the worker after a power cut that has come when its order to stop was saved, but not its end.
+async fn cut_power_while_stopping(machine: &Arc<SlowMachine>) -> (Worker, Task) {
+    let worker = worker_on(machine.clone()).await;
+    let old = Task { name: "web".into(), ..task() };
+    assign_only(&worker, [old.clone()]).await;
+    sleep(START_TIME * 2).await;
+    worker.inner.cancel.cancel();
+
+    let old = Task { desired: TaskState::Shutdown, status: worker.reports().get(&old.id).unwrap(), ..old };
+    let saved = SavedAssignments { format: 1, tasks: [(old.id.clone(), old.clone())].into(), ..Default::default() };
+    *machine.saved_assignments.lock().unwrap() = Some(serde_json::to_vec(&saved).unwrap());
+    (worker_on(machine.clone()).await, old)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_that_is_repeated_after_a_power_cut_leaves_the_successor_running() {
+    for has_started in [false, true] {
+        let machine = Arc::new(SlowMachine::default());
+        let (worker, mut old) = cut_power_while_stopping(&machine).await;
+        let status = if has_started { old.status.clone() } else { task().status };
+        let new = Task { id: TaskId::random(), desired: TaskState::Running, status, ..old.clone() };
+
+        sleep(START_TIME / 2).await;
+        old.status.state = TaskState::Shutdown;
+        assign_only(&worker, [old, new]).await;
+        sleep(STOP_TIME * 3).await;
+
+        let history = machine.history.lock().unwrap();
+        assert_eq!(history.last().unwrap(), "web running", "{has_started}: {history:?}");
+    }
 }
