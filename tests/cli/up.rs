@@ -193,6 +193,24 @@ fn errors_include_location_and_remedy() {
 }
 
 #[test]
+fn up_warns_that_a_pre_start_step_does_not_see_an_anonymous_volume() {
+    let host = TestHost::new();
+    host.busybox();
+    let up = |project: &str, mount: &str| {
+        let app = format!("image: busybox, init: true, command: sleep 1000, volumes: ['{mount}']");
+        let file = format!("services: {{app: {{{app}, pre_start: [{{command: 'true'}}]}}}}\nvolumes: {{data: }}");
+        host.write("compose.yaml", &file);
+
+        let done = host.hoist(&["compose", "-p", project, "up", "-d"]);
+        assert_eq!(done.code, 0, "{done:?}");
+        done.stderr
+    };
+
+    assert!(up("one", "/data").contains("commands of service one_app do not see its files in /data"));
+    assert!(!up("two", "data:/data").contains("do not see"));
+}
+
+#[test]
 fn pre_start_steps_run_once_in_order_before_their_service() {
     let host = TestHost::new();
     host.busybox();

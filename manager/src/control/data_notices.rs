@@ -5,6 +5,7 @@ use std::{
     path::Path,
 };
 
+use hoist_convert::pre_start;
 use hoist_proto::{
     id::{ServiceId, TaskId},
     spec::{
@@ -117,6 +118,7 @@ pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<Str
         let spec = &service.spec;
         let scope = ClaimScope::of_service(spec);
         notices.extend(backups::unused_dump(tables, service));
+        notices.extend(hidden_from_step(tables, service));
 
         for record in claims::of_service(tables, &spec.name) {
             let kept: Vec<&WrittenData> = record.claim.data.iter().filter(|data| scope.covers(data)).collect();
@@ -128,6 +130,22 @@ pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<Str
         }
     }
     notices
+}
+
+/// Names an anonymous volume that a `pre_start` step was probably meant to prepare. Each container has its own.
+fn hidden_from_step(tables: &Tables, step: &Service) -> Option<String> {
+    let owner = hoist_convert::service_name(&step.spec.compose.as_ref()?.project, pre_start::owner(step)?);
+    let anonymous_targets = |service: &str| -> BTreeSet<String> {
+        let data = claims::of_service(tables, service).flat_map(|record| &record.claim.data);
+        data.filter(|data| data.kind == DataKind::AnonymousVolume).map(|data| data.target.clone()).collect()
+    };
+
+    let of_owner = anonymous_targets(&owner);
+    let target = anonymous_targets(&step.spec.name).into_iter().find(|target| of_owner.contains(target))?;
+    Some(format!(
+        "the pre_start commands of service {owner} do not see its files in {target}, which is an anonymous volume (to \
+         share them: mount a named volume there)"
+    ))
 }
 
 fn tie(tables: &Tables, record: &ClusterClaim, kept: &[&WrittenData]) -> Option<String> {

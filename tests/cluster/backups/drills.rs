@@ -44,6 +44,14 @@ fn a_drill_runs_apart_from_everything_and_leaves_nothing() {
 }
 
 #[test]
+fn the_drill_of_a_project_leaves_out_its_pre_start_steps() {
+    let host = host_with_project(&CHECKED_YAML.replace("init: true", "init: true\n    pre_start: [{command: 'true'}]"));
+    write_note(&host, "good");
+
+    shell(&host, "hoist backup run shop; hoist backup drill shop").ok();
+}
+
+#[test]
 fn the_drill_of_a_dump_needs_a_command_that_loads_it() {
     let host = host_with_notes("{to: offsite, dump: {service: db, command: cat /data/note}}");
     assert!(shell(&host, "hoist backup run shop_db; hoist backup drill shop_db").fails(1).contains("/backup/dump"));

@@ -5,6 +5,7 @@ use std::{
     path::Path,
 };
 
+use hoist_convert::pre_start;
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
@@ -24,6 +25,11 @@ pub(super) fn existing_service<'a>(tables: &'a Tables, name: &str) -> Option<&'a
         .named(name)
         .map(AsRef::as_ref)
         .filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed)
+}
+
+/// A `pre_start` step has its service's data and policy, but nothing that a drill could check.
+pub(super) fn drilled_service<'a>(tables: &'a Tables, name: &str) -> Option<&'a Service> {
+    existing_service(tables, name).filter(|service| pre_start::owner(service).is_none())
 }
 
 pub(super) fn policy_of_service(spec: &ServiceSpec) -> Option<BackupPolicy> {

@@ -138,7 +138,7 @@ fn services_named(tables: &Tables, name: &str, parts: &[CoveredPart]) -> Result<
         }
     };
 
-    services.retain(|service| coverage::existing_service(tables, service).is_some());
+    services.retain(|service| coverage::drilled_service(tables, service).is_some());
     if services.is_empty() { Err(ControlError::NoSuchService(name.to_owned())) } else { Ok(services) }
 }
 

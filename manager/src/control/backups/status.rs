@@ -157,7 +157,7 @@ pub(super) fn drill_policy<'a>(
 }
 
 fn of_drill(tables: &Tables, service: &str, parts: &[&CoveredPart], now: Timestamp) -> Option<BackupStatus> {
-    let created = coverage::existing_service(tables, service)?.meta.created;
+    let created = coverage::drilled_service(tables, service)?.meta.created;
     let policy = drill_policy(tables, service, parts.iter().copied());
     let target = parts.iter().find_map(|covered| covered.policy.to.clone());
     if target.is_none() && backup_reports::find(tables, ReportTopic::Drill, service).is_none() {
