@@ -85,6 +85,8 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -93,6 +95,6 @@ mod tests {
         let id = node_id(dir.path()).unwrap();
         assert_eq!(node_id(dir.path()).unwrap(), id);
         fs_err::write(dir.path().join("agent/node-id"), "half").unwrap();
-        assert!(matches!(node_id(dir.path()), Err(IdentityError::Malformed { .. })));
+        assert_matches!(node_id(dir.path()), Err(IdentityError::Malformed { .. }));
     }
 }

@@ -322,6 +322,8 @@ impl<S: Sync> FromRequestParts<S> for ClientIdentity {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn admin(uid: u32) -> ClientIdentity {
@@ -378,11 +380,11 @@ mod tests {
     fn nobody_becomes_an_admin_by_being_forwarded_or_unknown() {
         let user = AccessUser { name: "ci".into(), groups: ["wëb".to_owned()].into() };
         let member = ClientIdentity::of_member(user.clone(), None);
-        assert!(matches!(forwarded(&member), ClientIdentity::Member(_, arrived) if *arrived == user));
+        assert_matches!(forwarded(&member), ClientIdentity::Member(_, arrived) if *arrived == user);
 
         let unknown = ClientIdentity::of_request(&Extensions::new(), &HeaderMap::new());
         for caller in [forwarded(&unknown), arrival(&member, ClientIdentity::Node, HeaderMap::clear).1, unknown] {
-            assert!(matches!(caller, ClientIdentity::Anonymous { .. }), "{caller:?}");
+            assert_matches!(caller, ClientIdentity::Anonymous { .. });
         }
     }
 }

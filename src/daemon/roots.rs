@@ -182,6 +182,8 @@ fn lock(root: &Path) -> Result<fs_err::File, DaemonError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -189,8 +191,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = lock(dir.path()).unwrap();
         let err = lock(dir.path()).unwrap_err();
-        assert!(
-            matches!(&err, DaemonError::Running { pid: Some(pid), .. } if *pid == std::process::id() as i32),
+        assert_matches!(&err, DaemonError::Running { pid: Some(pid), .. } if *pid == std::process::id() as i32,
             "{err}"
         );
         drop(first);

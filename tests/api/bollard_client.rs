@@ -1,7 +1,7 @@
 //! Uses the socket with the Rust client `bollard`. Its types are generated from the API's own description, so a
 //! response in another form fails here.
 
-use std::{collections::HashMap, time::Duration};
+use std::{assert_matches, collections::HashMap, time::Duration};
 
 use bollard::{
     API_DEFAULT_VERSION, Docker,
@@ -108,11 +108,11 @@ fn bollard_manages_containers_and_reads_their_streams() {
         docker.rename_container("box", query::RenameContainerOptionsBuilder::new().name("case").build()).await.unwrap();
         docker.kill_container("case", None::<query::KillContainerOptions>).await.unwrap();
         let wait = docker.wait_container("case", None::<query::WaitContainerOptions>).next().await.unwrap();
-        assert!(matches!(wait, Err(Error::DockerContainerWaitError { code: 137, .. })), "{wait:?}");
+        assert_matches!(wait, Err(Error::DockerContainerWaitError { code: 137, .. }));
         let force = query::RemoveContainerOptionsBuilder::new().force(true).build();
         docker.remove_container("case", Some(force)).await.unwrap();
         let gone = docker.inspect_container("case", None::<query::InspectContainerOptions>).await.unwrap_err();
-        assert!(matches!(gone, Error::DockerResponseServerError { status_code: 404, .. }), "{gone:?}");
+        assert_matches!(gone, Error::DockerResponseServerError { status_code: 404, .. });
     });
 }
 
@@ -168,7 +168,7 @@ fn bollard_pushes_and_pulls_images() {
         assert!(remote.descriptor.digest.unwrap().starts_with("sha256:"));
         assert_eq!(remote.platforms[0].os.as_deref(), Some("linux"));
         let missing = docker.inspect_registry_image(&format!("{registry}/none"), None).await.unwrap_err();
-        assert!(matches!(missing, Error::DockerResponseServerError { status_code: 404, .. }), "{missing:?}");
+        assert_matches!(missing, Error::DockerResponseServerError { status_code: 404, .. });
 
         // Without a tag, all tags are pulled.
         for tag in ["1", "2"] {

@@ -145,6 +145,7 @@ fn run(program: &str, verb: &'static str, input: &str, timeout: Duration) -> Res
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
@@ -170,6 +171,6 @@ mod tests {
 
         let missing = get("of-nobody", "r").unwrap_err().to_string();
         assert!(missing.starts_with("cannot run docker-credential-of-nobody"), "{missing}");
-        assert!(matches!(get("x/../y", "r"), Err(HelperError::InvalidName(_))));
+        assert_matches!(get("x/../y", "r"), Err(HelperError::InvalidName(_)));
     }
 }

@@ -182,7 +182,7 @@ async fn read_lines(
 }
 
 /// Most of restic's commands report no progress, and the others also print while they hang. So the kernel is asked.
-async fn watch_traffic(pid: u32, printed: &AtomicU64, progress: &Progress) -> std::convert::Infallible {
+async fn watch_traffic(pid: u32, printed: &AtomicU64, progress: &Progress) -> ! {
     let mut noted = 0;
     loop {
         tokio::time::sleep(TRAFFIC_INTERVAL).await;

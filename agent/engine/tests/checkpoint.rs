@@ -4,6 +4,7 @@
 
 mod support;
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -164,7 +165,7 @@ fn restored_process_resumes_its_state() {
         // A removed checkpoint can no longer be restored.
         engine.remove_checkpoint(&id, "two", Some(&dir)).await.unwrap();
         let error = engine.restore(&id, "two", Some(&dir)).await.unwrap_err();
-        assert!(matches!(error, EngineError::NoSuchCheckpoint { .. }), "{error}");
+        assert_matches!(error, EngineError::NoSuchCheckpoint { .. }, "{error}");
         engine.remove(&id, ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         clean(&m);
         engine.close().await;
@@ -271,7 +272,7 @@ fn invalid_requests_are_refused() {
         refused(&engine, &id, options("one"), "is paused").await;
         engine.unpause(&id).await.unwrap();
         let error = engine.restore(&id, "none", None).await.unwrap_err();
-        assert!(matches!(error, EngineError::NoSuchCheckpoint { .. }), "{error}");
+        assert_matches!(error, EngineError::NoSuchCheckpoint { .. }, "{error}");
         let with_init = started(&engine, ContainerSpec { init: Some(true), ..counter(&m, "with-init") }).await;
         refused(&engine, &with_init, options("one"), "--init=false").await;
         engine.stop(&with_init, StopOptions::default()).await.unwrap();

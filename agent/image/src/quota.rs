@@ -184,6 +184,8 @@ fn set_attributes(file: &impl AsFd, attributes: &FsXattr) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -197,7 +199,7 @@ mod tests {
     fn quota_on_tmpfs_is_rejected() {
         let dir = tempfile::tempdir_in("/dev/shm").unwrap();
         let error = limit(dir.path(), &[], "0123456789", 1 << 20).unwrap_err();
-        assert!(matches!(error, Error::NoQuota { .. }), "{error}");
+        assert_matches!(error, Error::NoQuota { .. }, "{error}");
         remove_limit(dir.path());
     }
 }

@@ -86,6 +86,8 @@ pub(crate) fn reexec_sealed() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn cannot_be_written(program: OwnedFd) {
@@ -93,7 +95,7 @@ mod tests {
         let error = std::fs::OpenOptions::new().write(true).open(&path).unwrap_err();
         // Writing to a running binary only fails because it is busy; a sealed binary, or one on a read-only mount, is
         // never writable.
-        assert!(matches!(error.raw_os_error(), Some(libc::EROFS | libc::ETXTBSY | libc::EPERM)), "{error}");
+        assert_matches!(error.raw_os_error(), Some(libc::EROFS | libc::ETXTBSY | libc::EPERM), "{error}");
         let code = std::fs::read(&path).unwrap();
         assert_eq!(code[..4], *b"\x7fELF");
     }

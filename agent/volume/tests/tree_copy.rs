@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // a failure in a helper must fail the test
 
 use std::{
+    assert_matches,
     os::unix::fs::{FileExt, PermissionsExt, symlink},
     path::Path,
     time::SystemTime,
@@ -58,8 +59,7 @@ fn verification_names_each_kind_of_difference() {
             let dir = copied_tree();
             change(&dir.path().join(side));
             let result = verify_tree(&dir.path().join("source"), &dir.path().join("target"), &CopyProgress::default());
-            assert!(
-                matches!(result, Err(CopyError::Differs { property, .. }) if property == expected),
+            assert_matches!(result, Err(CopyError::Differs { property, .. }) if property == expected,
                 "{expected} of {side}: {result:?}"
             );
         }
@@ -70,5 +70,5 @@ fn verification_names_each_kind_of_difference() {
 fn cancelled_copy_fails() {
     let (dir, empty, progress) = (copied_tree(), tempfile::tempdir().unwrap(), CopyProgress::default());
     progress.cancel();
-    assert!(matches!(copy_tree(&dir.path().join("source"), empty.path(), &progress), Err(CopyError::Cancelled)));
+    assert_matches!(copy_tree(&dir.path().join("source"), empty.path(), &progress), Err(CopyError::Cancelled));
 }

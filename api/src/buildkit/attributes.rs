@@ -339,6 +339,8 @@ pub fn add_caches(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -415,7 +417,7 @@ mod tests {
         let inputs = HashMap::from([("0-a".to_owned(), graph::from_image("sha256:12"))]);
         let linked = [("context:base::linux/amd64", "input:0-a"), ("input-metadata:0-a", "{}")];
         let contexts = parse_frontend_attributes(pairs(&linked), &inputs).unwrap().order.contexts;
-        assert!(matches!(&contexts["base"], ContextRef::Image(image) if image == "sha256:12"));
+        assert_matches!(&contexts["base"], ContextRef::Image(image) if image == "sha256:12");
     }
 
     #[test]

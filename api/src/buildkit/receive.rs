@@ -427,6 +427,8 @@ fn normal(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -435,7 +437,7 @@ mod tests {
         let mode = |mode: u32| entry(&stat(mode)).unwrap().map(|entry| (entry.mode, entry.kind));
         assert_eq!(mode(GO_MODE_DIR | GO_MODE_STICKY | 0o777), Some((0o1777, EntryKind::Directory)));
         assert_eq!(mode(GO_MODE_SYMLINK | 0o777), Some((0o777, EntryKind::Link { target: "t".into() })));
-        assert!(matches!(mode(GO_MODE_SETUID | 0o755), Some((0o4755, EntryKind::File { size: 3, .. }))));
+        assert_matches!(mode(GO_MODE_SETUID | 0o755), Some((0o4755, EntryKind::File { size: 3, .. })));
         assert_eq!(mode(GO_MODE_SOCKET), None);
         assert_eq!(mode(GO_MODE_NAMED_PIPE | 0o600), Some((0o600, EntryKind::Pipe)));
         assert!(entry(&stat(GO_MODE_DEVICE)).unwrap_err().message.contains("is a device"));

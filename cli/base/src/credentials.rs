@@ -273,6 +273,8 @@ pub fn without_login(registry: &str, failure: &Failure) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -307,9 +309,9 @@ mod tests {
         assert_eq!(config.credentials("r:5000").unwrap(), Some(credentials));
         assert_eq!(config.credentials("old.example").unwrap().unwrap().username, "a");
         assert_eq!(config.whole["psFormat"], "{{.ID}}");
-        assert!(matches!(config.erase("r:5000"), (true, None)));
-        assert!(matches!(config.erase("old.example"), (true, None)));
-        assert!(matches!(config.erase("old.example"), (false, None)));
+        assert_matches!(config.erase("r:5000"), (true, None));
+        assert_matches!(config.erase("old.example"), (true, None));
+        assert_matches!(config.erase("old.example"), (false, None));
         config.save(dir.path()).unwrap();
         assert!(CredentialsConfig::load(dir.path()).unwrap().auths.is_empty());
     }

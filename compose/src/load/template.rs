@@ -192,6 +192,8 @@ impl VariableSource for IgnoreUnset<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[derive(Default)]
@@ -243,9 +245,9 @@ mod tests {
         assert_eq!(of("${NONE:?say so}").unwrap_err().to_string(), "required variable NONE is missing a value: say so");
         assert_eq!(of("${EMPTY:?}").unwrap_err().to_string(), "required variable EMPTY is missing a value");
         assert_eq!(of("${NONE?$SET}").unwrap_err().to_string(), "required variable NONE is missing a value: value");
-        assert!(matches!(of("${"), Err(TemplateError::Invalid(_))));
-        assert!(matches!(of("${SET"), Err(TemplateError::Invalid(_))));
-        assert!(matches!(of("x ${SET/a/b} y"), Err(TemplateError::Invalid(t)) if t == "${SET/a/b}"));
-        assert!(matches!(of("${}"), Err(TemplateError::Invalid(_))));
+        assert_matches!(of("${"), Err(TemplateError::Invalid(_)));
+        assert_matches!(of("${SET"), Err(TemplateError::Invalid(_)));
+        assert_matches!(of("x ${SET/a/b} y"), Err(TemplateError::Invalid(t)) if t == "${SET/a/b}");
+        assert_matches!(of("${}"), Err(TemplateError::Invalid(_)));
     }
 }

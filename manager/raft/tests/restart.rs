@@ -1,6 +1,7 @@
 //! A complete raft node on a real directory: stopped, killed, started again.
 #![allow(clippy::unwrap_used)]
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use hoist_proto::{
@@ -53,7 +54,7 @@ async fn written_records_survive_a_restart() {
     store.update(|tx| tx.remove::<Service>(&a.id)).await.unwrap();
     let index = store.index();
     raft.stop().await;
-    assert!(matches!(store.update(|tx| tx.put(service("late"))).await, Err(StoreError::Propose(_))));
+    assert_matches!(store.update(|tx| tx.put(service("late"))).await, Err(StoreError::Propose(_)));
 
     let (raft, store) = start(dir.path()).await;
     assert_eq!(names(&store), ["b", "c"]);

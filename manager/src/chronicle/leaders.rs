@@ -1,6 +1,6 @@
 //! Elections, and their absence. No commit can tell of a lost majority, so every manager watches for that itself.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use hoist_raft::RaftLeaderStatus;
 use hoist_store::Store;
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// An election takes less than this, and so does a restart of all managers.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(5);
 
-pub(crate) async fn run(store: &Store, mut statuses: watch::Receiver<RaftLeaderStatus>) -> Infallible {
+pub(crate) async fn run(store: &Store, mut statuses: watch::Receiver<RaftLeaderStatus>) -> ! {
     let own = statuses.borrow().id;
     let mut last_leader = None;
 

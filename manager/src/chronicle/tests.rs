@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use futures_util::FutureExt;
 use hoist_proto::spec::{Node, NodeState, TaskState, UpdateState, UpdateStatus};
 
@@ -30,8 +32,7 @@ async fn a_node_is_lost_and_back_once_whatever_leaders_come_between() {
         change_first(&plane.store, |node: &mut Node| node.status.state = state).await;
         recorded.extend(sentences(&mut chronicle));
     }
-    assert!(
-        matches!(&recorded[..], [lost, back] if lost.contains("was lost") && back.contains("is back")),
+    assert_matches!(&recorded[..], [lost, back] if lost.contains("was lost") && back.contains("is back"),
         "{recorded:?}"
     );
 }

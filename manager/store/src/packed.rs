@@ -53,6 +53,8 @@ pub(crate) fn unpack<'a>(bytes: &'a [u8], what: &'static str) -> Result<Cow<'a, 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -67,8 +69,8 @@ mod tests {
     #[test]
     fn truncated_data_and_newer_formats_are_rejected() {
         let packed = pack(|out| out.write_all(b"[]")).unwrap();
-        assert!(matches!(unpack(&packed[..packed.len() - 2], "test"), Err(DecodeError::Damaged { .. })));
-        assert!(matches!(unpack(&[], "test"), Err(DecodeError::Empty { .. })));
-        assert!(matches!(unpack(b"\x07[]", "test"), Err(DecodeError::Version { found: 7, .. })));
+        assert_matches!(unpack(&packed[..packed.len() - 2], "test"), Err(DecodeError::Damaged { .. }));
+        assert_matches!(unpack(&[], "test"), Err(DecodeError::Empty { .. }));
+        assert_matches!(unpack(b"\x07[]", "test"), Err(DecodeError::Version { found: 7, .. }));
     }
 }

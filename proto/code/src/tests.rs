@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     fs::{self, File},
     io::{self, Write},
     os::unix::fs::{PermissionsExt, symlink},
@@ -135,13 +136,13 @@ fn interrupted_and_oversized_uploads_are_refused() {
     let upload = fixture.upload(&["file"]);
 
     for length in 0..upload.len() {
-        assert!(matches!(fixture.store(&upload[..length], 7), Err(CodeError::Truncated)), "{length}");
+        assert_matches!(fixture.store(&upload[..length], 7), Err(CodeError::Truncated), "{length}");
     }
-    assert!(matches!(fixture.store(&upload, 6), Err(CodeError::TooLarge(6))));
+    assert_matches!(fixture.store(&upload, 6), Err(CodeError::TooLarge(6)));
     fixture.store(&upload, 7).unwrap();
 
     // The files that are not uploaded again count too.
-    assert!(matches!(fixture.store(&fixture.upload(&[]), 6), Err(CodeError::TooLarge(6))));
+    assert_matches!(fixture.store(&fixture.upload(&[]), 6), Err(CodeError::TooLarge(6)));
 }
 
 #[test]
@@ -158,7 +159,7 @@ fn paths_outside_the_directory_are_refused() {
 
     for entries in uploads {
         let stored = Fixture::new().store(&forged_upload(entries), 100);
-        assert!(matches!(stored, Err(CodeError::InvalidPath { .. })), "{entries:?}: {stored:?}");
+        assert_matches!(stored, Err(CodeError::InvalidPath { .. }), "{entries:?}: {stored:?}");
     }
 }
 
@@ -204,7 +205,7 @@ fn file_that_changes_while_it_is_read_is_sent_again() {
         upload.finish().map(|meddler| meddler.bytes)
     };
 
-    assert!(matches!(upload(3), Err(CodeError::KeepsChanging(_))));
+    assert_matches!(upload(3), Err(CodeError::KeepsChanging(_)));
     fixture.store(&upload(2).unwrap(), 100).unwrap();
     assert_eq!(fs::read(fixture.extract().join("busy")).unwrap(), b"x");
 }

@@ -270,6 +270,8 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use proptest::prelude::*;
 
@@ -278,14 +280,14 @@ mod tests {
         let hash = Digest::of(b"x");
         let manifest =
             format!(r#"{{"schemaVersion":2,"config":{{"mediaType":"m","digest":"{hash}","size":1}},"layers":null}}"#);
-        assert!(matches!(AnyManifest::parse(manifest.as_bytes(), None), Ok(AnyManifest::Image(_))));
+        assert_matches!(AnyManifest::parse(manifest.as_bytes(), None), Ok(AnyManifest::Image(_)));
         let index = r#"{"schemaVersion":2,"manifests":[]}"#;
-        assert!(matches!(AnyManifest::parse(index.as_bytes(), None), Ok(AnyManifest::Index(_))));
-        assert!(matches!(AnyManifest::parse(br#"{"schemaVersion":1}"#, None), Err(ManifestError::Schema1)));
-        assert!(matches!(
+        assert_matches!(AnyManifest::parse(index.as_bytes(), None), Ok(AnyManifest::Index(_)));
+        assert_matches!(AnyManifest::parse(br#"{"schemaVersion":1}"#, None), Err(ManifestError::Schema1));
+        assert_matches!(
             AnyManifest::parse(br#"{"schemaVersion":2,"mediaType":"x/y"}"#, None),
             Err(ManifestError::MediaType(_))
-        ));
+        );
     }
 
     #[test]
@@ -295,13 +297,13 @@ mod tests {
         let both = format!(r#"{{"schemaVersion":2,"config":{blob},"layers":[{blob}],"manifests":[{blob}]}}"#);
         for declared in [None, Some(media_type::OCI_INDEX), Some(media_type::OCI_MANIFEST)] {
             let parsed = AnyManifest::parse(both.as_bytes(), declared);
-            assert!(matches!(parsed, Err(ManifestError::Ambiguous)), "{declared:?}");
+            assert_matches!(parsed, Err(ManifestError::Ambiguous), "{declared:?}");
         }
         let index = format!(r#"{{"schemaVersion":2,"mediaType":"{}","manifests":[]}}"#, media_type::OCI_INDEX);
         let parsed = AnyManifest::parse(index.as_bytes(), Some(media_type::DOCKER_MANIFEST));
-        assert!(matches!(parsed, Err(ManifestError::Ambiguous)));
+        assert_matches!(parsed, Err(ManifestError::Ambiguous));
         let plain = format!(r#"{{"schemaVersion":2,"config":{blob},"layers":[{blob}],"manifests":null}}"#);
-        assert!(matches!(AnyManifest::parse(plain.as_bytes(), None), Ok(AnyManifest::Image(_))));
+        assert_matches!(AnyManifest::parse(plain.as_bytes(), None), Ok(AnyManifest::Image(_)));
     }
 
     #[test]

@@ -296,6 +296,8 @@ impl<'de> Deserialize<'de> for Reference {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use proptest::prelude::*;
 
@@ -337,16 +339,16 @@ mod tests {
         assert_eq!(err(""), E::Empty);
         assert_eq!(err(":tag"), E::Empty);
         assert_eq!(err("Busybox"), E::Uppercase("library/Busybox".into()));
-        assert!(matches!(err(&"a".repeat(64)), E::Identifier(_)));
-        assert!(matches!(err("a:-x"), E::Tag(_)));
-        assert!(matches!(err(&format!("a:{}", "x".repeat(129))), E::Tag(_)));
-        assert!(matches!(err("a@sha256:12"), E::Digest(_)));
+        assert_matches!(err(&"a".repeat(64)), E::Identifier(_));
+        assert_matches!(err("a:-x"), E::Tag(_));
+        assert_matches!(err(&format!("a:{}", "x".repeat(129))), E::Tag(_));
+        assert_matches!(err("a@sha256:12"), E::Digest(_));
         assert_eq!(err(&format!("x.y/{}", "a".repeat(256))), E::TooLong);
         for bad in [
             "a..b", "a___b", "-a", "a-", "a//b", "/a", "a/", "a b", "x.y:/a", "x.y:1x/a", "[::1/a", "[]/a", "a.-b.c/x",
             "é",
         ] {
-            assert!(matches!(err(bad), E::Format(_)), "{bad}: {:?}", err(bad));
+            assert_matches!(err(bad), E::Format(_), "{bad}: {:?}", err(bad));
         }
     }
 

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use serde::Deserialize;
 
 use super::*;
@@ -20,12 +22,12 @@ fn renamed_field_is_reported_although_it_has_a_default() {
     assert!(open_record::<Mount>(r#"{"source": "data"}"#).is_ok());
 
     let renamed = open_record::<Mount>(r#"{"from": "data"}"#);
-    assert!(matches!(&renamed, Err(CheckError::Lost(lost)) if *lost == [r#"/from = "data""#]), "{renamed:?}");
+    assert_matches!(&renamed, Err(CheckError::Lost(lost)) if *lost == [r#"/from = "data""#]);
 }
 
 #[test]
 fn renamed_variant_is_reported() {
-    assert!(matches!(open_record::<Mount>(r#"{"kinds": ["Host"]}"#), Err(CheckError::Unreadable(_))));
+    assert_matches!(open_record::<Mount>(r#"{"kinds": ["Host"]}"#), Err(CheckError::Unreadable(_)));
 }
 
 #[test]

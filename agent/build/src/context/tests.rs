@@ -1,6 +1,6 @@
 //! Sends contexts from one directory to another.
 
-use std::{os::unix::fs::PermissionsExt, path::Path};
+use std::{assert_matches, os::unix::fs::PermissionsExt, path::Path};
 
 use super::*;
 use crate::dockerfile::IgnoreFile;
@@ -153,7 +153,7 @@ fn manifests_with_escaping_paths_are_rejected() {
         vec![entry("a", EntryKind::Directory), entry("a", link)],
         vec![entry("b/a", file)],
     ] {
-        assert!(matches!(store.begin("key", ContextManifest { entries }), Err(ContextError::Manifest(_))));
+        assert_matches!(store.begin("key", ContextManifest { entries }), Err(ContextError::Manifest(_)));
     }
 }
 

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use hoist_choice::{DeviceLedger, DevicePool, choose_all};
@@ -38,7 +39,7 @@ fn claim_fails_with_the_holders_names_when_all_devices_are_held() {
     assert_eq!(claim(&devices, "a", gpus(1, &[])).unwrap(), ["0"]);
     assert_eq!(claim(&devices, "b", gpus(1, &[])).unwrap(), ["1"]);
     let error = claim(&devices, "c", gpus(1, &[])).unwrap_err();
-    assert!(matches!(error, DeviceError::Held(_)));
+    assert_matches!(error, DeviceError::Held(_));
     assert_eq!(error.to_string(), "1 device of lab.example/gpu was requested: 2 of 2 are held by <a>, <b>");
     let error = claim(&devices, "c", these(&["1"])).unwrap_err().to_string();
     assert_eq!(error, "device lab.example/gpu=1 was requested: 1 of 1 is held by <b>");

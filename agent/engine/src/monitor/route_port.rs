@@ -1,7 +1,6 @@
 //! Whether the proxies can connect to a container that has a route, and why not.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ impl Prober {
     }
 
     /// Marks a container as unhealthy once it has evidently started at another address or port than its route's.
-    pub(super) async fn report_wrong_listeners(&self, port: u16) -> Infallible {
+    pub(super) async fn report_wrong_listeners(&self, port: u16) -> ! {
         let start_period = self.handle.record().effective.healthcheck.as_ref().and_then(|check| check.start_period);
         tokio::time::sleep(start_period.unwrap_or_default().saturating_sub(IDLE_PERIOD)).await;
         self.wait_until_idle_at_other_port(port).await;

@@ -1,5 +1,6 @@
 //! Changes whose caller goes away before they have ended.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -68,7 +69,7 @@ pub(super) fn name_is_free_after_an_abandoned_removal() {
 
         abandon(engine.remove(first.as_str(), ContainerRemoveOptions::default()));
         let repeated = engine.remove(first.as_str(), ContainerRemoveOptions::default()).await;
-        assert!(matches!(repeated, Ok(()) | Err(EngineError::NoSuchContainer(_))), "{repeated:?}");
+        assert_matches!(repeated, Ok(()) | Err(EngineError::NoSuchContainer(_)));
 
         engine.create(named("web")).await.unwrap();
         engine.remove("web", ContainerRemoveOptions::default()).await.unwrap();

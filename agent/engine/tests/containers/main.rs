@@ -9,6 +9,8 @@ mod monitor;
 #[path = "../support/mod.rs"]
 mod support;
 
+use std::assert_matches;
+
 use hoist_engine::*;
 use hoist_proto::spec::*;
 use support::*;
@@ -71,7 +73,7 @@ fn command_runs_and_leaves_no_resources() {
         engine.start(id.as_str()).await.unwrap();
         assert_eq!(read_all(&mut attached).await, ("out\n".into(), "err\n".into()));
         assert_eq!(removed.await.unwrap().unwrap().exit_code, 7);
-        assert!(matches!(engine.inspect(id.as_str()).await, Err(EngineError::NoSuchContainer(_))));
+        assert_matches!(engine.inspect(id.as_str()).await, Err(EngineError::NoSuchContainer(_)));
         // The container's files are removed later, so that callers need not wait for that.
         for _ in 0..500 {
             if m.traces() == before {
@@ -408,7 +410,7 @@ fn files_are_copied_in_and_out() {
             }
             let stat = engine.stat_path(id.as_str(), "/data/seed").await.unwrap();
             assert_eq!((stat.name.as_str(), stat.size), ("seed", 15));
-            assert!(matches!(engine.stat_path(id.as_str(), "/none").await, Err(EngineError::NoSuchPath { .. })));
+            assert_matches!(engine.stat_path(id.as_str(), "/none").await, Err(EngineError::NoSuchPath { .. }));
             let (_, mut tar) = engine.copy_from(id.as_str(), "/data").await.unwrap();
             let mut bytes = Vec::new();
             tar.read_to_end(&mut bytes).await.unwrap();

@@ -1,5 +1,6 @@
 //! Monitoring of containers: restarts, health, hooks, pauses and stops.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use hoist_engine::StopOptions;
@@ -182,12 +183,12 @@ pub(super) fn stop_sends_the_signal_and_then_kills() {
             .id;
         for (id, code) in [(&polite, 5), (&stubborn, 137)] {
             engine.start(id.as_str()).await.unwrap();
-            assert!(matches!(engine.start(id.as_str()).await, Err(EngineError::NotModified(_))));
+            assert_matches!(engine.start(id.as_str()).await, Err(EngineError::NotModified(_)));
             while exec(&engine, id.as_str(), "grep -q '^Sig\\(Cgt\\|Ign\\):.*[1-9a-f]' /proc/1/status").await.0 != 0 {}
             engine.stop(id.as_str(), StopOptions::default()).await.unwrap();
             let state = engine.inspect(id.as_str()).await.unwrap().state;
             assert_eq!((state.status, state.exit_code), (ContainerStatus::Exited, Some(code)));
-            assert!(matches!(engine.stop(id.as_str(), StopOptions::default()).await, Err(EngineError::NotModified(_))));
+            assert_matches!(engine.stop(id.as_str(), StopOptions::default()).await, Err(EngineError::NotModified(_)));
         }
         engine.restart(polite.as_str(), StopOptions::default()).await.unwrap();
         engine.kill(polite.as_str(), None).await.unwrap();

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -59,10 +60,10 @@ fn root_name_and_single_files_are_archived() {
     assert_eq!(list("d/f", "renamed", false), ["Regular renamed"]);
     assert_eq!(list("link", "link", false), ["Symlink link"]);
     assert_eq!(list("link", "link", true), ["Regular link"]);
-    assert!(matches!(
+    assert_matches!(
         archive(root.file().as_fd(), Path::new("no"), &ArchiveOptions::default(), Vec::new()),
         Err(ArchiveError::Read { .. })
-    ));
+    );
 }
 
 #[test]

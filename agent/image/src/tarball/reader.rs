@@ -269,6 +269,8 @@ fn padding(size: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -293,7 +295,7 @@ mod tests {
         assert_eq!(entries(whole.len()).unwrap(), 2);
         assert_eq!(entries(end + 7).unwrap(), 2);
         assert_eq!(entries(end).unwrap(), 2);
-        assert!(matches!(entries(end - 1), Err(TarError::Io(_))));
-        assert!(matches!(entries(512 + 512 + 100), Err(TarError::Io(_))));
+        assert_matches!(entries(end - 1), Err(TarError::Io(_)));
+        assert_matches!(entries(512 + 512 + 100), Err(TarError::Io(_)));
     }
 }

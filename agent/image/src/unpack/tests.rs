@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
@@ -170,11 +171,11 @@ fn wh_names_are_ordinary_files_outside_layers() {
 fn paths_escaping_the_root_are_rejected() {
     for path in ["../victim", "a/../../victim", "/../victim", "..", "./../victim", "a/b/../../../victim"] {
         let place = UnpackSandbox::new();
-        assert!(matches!(place.layer(&[file(path, "hacked")]), Err(UnpackError::Outside(_))), "{path}");
+        assert_matches!(place.layer(&[file(path, "hacked")]), Err(UnpackError::Outside(_)), "{path}");
         place.check_outside();
     }
     let place = UnpackSandbox::new();
-    assert!(matches!(place.layer(&[bare(entry("../x", TarEntryKind::Directory))]), Err(UnpackError::Outside(_))));
+    assert_matches!(place.layer(&[bare(entry("../x", TarEntryKind::Directory))]), Err(UnpackError::Outside(_)));
     // Absolute names are relative to the root, as is a `..` that does not leave it.
     place.layer(&[file("/abs", "1"), file("x/../in", "2")]).unwrap();
     assert_eq!(read(&place.root().join("abs")) + &read(&place.root().join("in")), "12");
@@ -189,7 +190,7 @@ fn hard_links_cannot_escape_the_root() {
     let outside = outside.to_str().unwrap();
     for target in ["../victim", "a/../../victim", "..", ""] {
         let result = place.layer(&[bare(link("hard", TarEntryKind::HardLink, target))]);
-        assert!(matches!(result, Err(UnpackError::LinkOutside { .. })), "{target:?}: {result:?}");
+        assert_matches!(result, Err(UnpackError::LinkOutside { .. }), "{target:?}: {result:?}");
     }
     // An absolute target is looked up inside the root, where it does not exist.
     assert!(place.layer(&[bare(link("hard", TarEntryKind::HardLink, outside))]).is_err());
@@ -259,12 +260,12 @@ fn whiteouts_with_empty_or_parent_names_are_rejected() {
     for path in [".wh.", ".wh..", ".wh...", "a/.wh..", "a/.wh..."] {
         let place = UnpackSandbox::new();
         let result = place.layer(&[bare(entry(path, TarEntryKind::File))]);
-        assert!(matches!(result, Err(UnpackError::Whiteout(_))), "{path}: {result:?}");
+        assert_matches!(result, Err(UnpackError::Whiteout(_)), "{path}: {result:?}");
         place.check_outside();
     }
     let place = UnpackSandbox::new();
-    assert!(matches!(place.layer(&[bare(entry("../.wh.victim", TarEntryKind::File))]), Err(UnpackError::Outside(_))));
-    assert!(matches!(place.layer(&[bare(entry("x", TarEntryKind::CharDevice))]), Err(UnpackError::ZeroDevice(_))));
+    assert_matches!(place.layer(&[bare(entry("../.wh.victim", TarEntryKind::File))]), Err(UnpackError::Outside(_)));
+    assert_matches!(place.layer(&[bare(entry("x", TarEntryKind::CharDevice))]), Err(UnpackError::ZeroDevice(_)));
     place.check_outside();
 }
 
@@ -290,9 +291,9 @@ fn later_entries_replace_earlier_ones() {
     assert_eq!(read(&place.root().join("x")), "3");
     let strict = UnpackOptions { no_overwrite_dir_non_dir: true, ..Default::default() };
     let over = place.unpack(&tar(&[bare(entry("x", TarEntryKind::Directory))]), &strict);
-    assert!(matches!(over, Err(UnpackError::OverNonDirectory(_))), "{over:?}");
+    assert_matches!(over, Err(UnpackError::OverNonDirectory(_)));
     place.unpack(&tar(&[bare(entry("d", TarEntryKind::Directory))]), &strict).unwrap();
-    assert!(matches!(place.unpack(&tar(&[file("d", "x")]), &strict), Err(UnpackError::OverDirectory(_))));
+    assert_matches!(place.unpack(&tar(&[file("d", "x")]), &strict), Err(UnpackError::OverDirectory(_)));
 }
 
 #[test]
@@ -305,7 +306,7 @@ fn entries_are_unpacked_below_the_base_directory() {
     place.unpack(&tar(&[file("f", "1")]), &options).unwrap();
     let made = fs_err::metadata(place.root().join("etc/real/f")).unwrap();
     assert_eq!((made.uid(), made.gid()), (7, 8));
-    assert!(matches!(place.unpack(&tar(&[file("../f", "1")]), &options), Err(UnpackError::Outside(_))));
+    assert_matches!(place.unpack(&tar(&[file("../f", "1")]), &options), Err(UnpackError::Outside(_)));
 }
 
 #[test]
@@ -345,8 +346,8 @@ fn deep_trees_are_removed() {
 fn truncated_or_non_tar_input_is_rejected() {
     let place = UnpackSandbox::new();
     let whole = tar(&[file("f", &"x".repeat(5000))]);
-    assert!(matches!(place.unpack(&whole[..3000], &UnpackOptions::default()), Err(UnpackError::Tar(_))));
-    assert!(matches!(place.unpack(&[b'x'; 2000], &UnpackOptions::default()), Err(UnpackError::Tar(_))));
+    assert_matches!(place.unpack(&whole[..3000], &UnpackOptions::default()), Err(UnpackError::Tar(_)));
+    assert_matches!(place.unpack(&[b'x'; 2000], &UnpackOptions::default()), Err(UnpackError::Tar(_)));
     assert_eq!(place.unpack(b"", &UnpackOptions::default()).unwrap().entries, 0);
 }
 

@@ -1,5 +1,6 @@
 //! Credentials: helper programs, and tokens from a token server that a real registry verifies.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -151,7 +152,7 @@ async fn registry_accepts_bearer_tokens_from_a_token_server() {
     };
     pull("public/app:1", None).await.unwrap();
     let anonymous = pull("private/app:1", None).await.unwrap_err();
-    assert!(matches!(anonymous, Error::NotAtRegistry { .. } | Error::Unauthorized { .. }), "{anonymous:?}");
+    assert_matches!(anonymous, Error::NotAtRegistry { .. } | Error::Unauthorized { .. });
     let wrong =
         pull("private/app:1", Some(RegistryCredentials { password: "no".into(), ..me.clone() })).await.unwrap_err();
     let refused = matches!(&wrong, Error::Unauthorized { message, .. } if message == "incorrect username or password");

@@ -1,5 +1,6 @@
 //! Several platforms under one name: pulled one after the other, saved, loaded, pushed, removed.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use hoist_image::{
@@ -85,9 +86,9 @@ async fn tag_keeps_every_pulled_platform() {
     // Existing platforms are not requested again; missing ones are reported.
     let image = case.pull(&second, PullPolicy::Never).await.unwrap();
     assert_eq!(image.config.platform().to_string(), second);
-    assert!(matches!(case.pull(&third, PullPolicy::Never).await, Err(Error::NotFound(_))));
+    assert_matches!(case.pull(&third, PullPolicy::Never).await, Err(Error::NotFound(_)));
     let error = case.store.images.get_for(&case.name.familiar(), Some(&platform(&third))).await.unwrap_err();
-    assert!(matches!(error, Error::NoPlatform { .. }), "{error}");
+    assert_matches!(error, Error::NoPlatform { .. }, "{error}");
     // If only some platforms exist, the pushed index contains only those. If all exist, it is the same index.
     let again = case.registry.name("again:1");
     let push = async |platform| {
@@ -147,7 +148,7 @@ async fn archives_contain_all_or_only_requested_platforms() {
     let names = [case.name.familiar()];
     let error =
         case.store.images.save(&names, &[platform("linux/386")], nowhere, SaveFormat::Docker).await.unwrap_err();
-    assert!(matches!(error, Error::NoPlatform { .. }), "{error}");
+    assert_matches!(error, Error::NoPlatform { .. }, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,12 +175,12 @@ async fn platforms_are_removed_one_by_one_or_with_their_name() {
     let gone = |store: &TempImageStore| store.names("snapshots/l").is_empty() && store.names("blobs/sha256").is_empty();
 
     fetch().await;
-    assert!(matches!(remove(&["linux/386"], Vec::new()).await, Err(Error::NoPlatform { .. })));
+    assert_matches!(remove(&["linux/386"], Vec::new()).await, Err(Error::NoPlatform { .. }));
     let used = use_of(&case.pull(&second, PullPolicy::Never).await.unwrap(), true);
-    assert!(matches!(remove(&[&second], vec![used.clone()]).await, Err(Error::InUse(_))));
-    assert!(matches!(remove(&[], vec![used.clone()]).await, Err(Error::InUse(_))));
+    assert_matches!(remove(&[&second], vec![used.clone()]).await, Err(Error::InUse(_)));
+    assert_matches!(remove(&[], vec![used.clone()]).await, Err(Error::InUse(_)));
     let removed = remove(&[&host], vec![used.clone()]).await.unwrap();
-    assert!(matches!(removed[0], RemovedItem::Deleted(_)), "{removed:?}");
+    assert_matches!(removed[0], RemovedItem::Deleted(_), "{removed:?}");
     let (_, platforms) = case.here(&case.store).await;
     assert_eq!(platforms, sorted(vec![second.clone(), third.clone()]));
     // Images that containers use stay when everything else is pruned.

@@ -1,5 +1,6 @@
 //! Pulls from a real registry, and pushes to it.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -88,14 +89,14 @@ async fn missing_image_and_unreachable_registry_give_different_errors() {
         async move { images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err() }
     };
     let missing = pull(registry.name("no/such:1")).await;
-    assert!(matches!(missing, Error::NotAtRegistry { .. }), "{missing:?}");
+    assert_matches!(missing, Error::NotAtRegistry { .. });
     assert!(missing.to_string().contains("no/such:1"));
     let nobody = pull(at(free_port(), "a:1")).await;
     assert!(matches!(nobody, Error::Unreachable { .. }) && nobody.to_string().contains("refused"), "{nobody}");
     let unknown = pull(Reference::parse("no-such-host.invalid/a:1").unwrap()).await;
-    assert!(matches!(unknown, Error::Unreachable { .. }), "{unknown:?}");
+    assert_matches!(unknown, Error::Unreachable { .. });
     let never = PullOptions { policy: PullPolicy::Never, ..Default::default() };
-    assert!(matches!(store.images.pull(&registry.name("x"), never, quiet()).await, Err(Error::NotFound(_))));
+    assert_matches!(store.images.pull(&registry.name("x"), never, quiet()).await, Err(Error::NotFound(_)));
     assert_eq!(store.partial(), 0);
 }
 
@@ -119,9 +120,9 @@ async fn basic_auth_works_with_given_and_stored_credentials() {
     store.images.pull(&name, good, quiet()).await.unwrap();
     let bad =
         store.images.pull(&name, PullOptions { auth: auth("wrong"), ..Default::default() }, quiet()).await.unwrap_err();
-    assert!(matches!(bad, Error::Unauthorized { .. }), "{bad:?}");
+    assert_matches!(bad, Error::Unauthorized { .. });
     let none = store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
-    assert!(matches!(none, Error::Unauthorized { .. }), "{none:?}");
+    assert_matches!(none, Error::Unauthorized { .. });
     let domain = name.domain();
     store.images.check_login(domain, auth("secret").unwrap()).await.unwrap();
     assert!(store.images.check_login(domain, auth("no").unwrap()).await.is_err());
@@ -141,7 +142,7 @@ async fn configured_credential_helper_is_invoked() {
     let file = dir.path().join("config.json");
     fs_err::write(&file, r#"{"credHelpers":{"a.example":"hoist-test-none"},"auths":{"https://b.example/v2/":{"username":"u","password":"p"},"c.example":{"auth":"!"}}}"#).unwrap();
     let error = stored_credentials(&file, "a.example").await.unwrap_err();
-    assert!(matches!(&error, Error::CredentialHelper { helper, .. } if helper == "hoist-test-none"), "{error:?}");
+    assert_matches!(&error, Error::CredentialHelper { helper, .. } if helper == "hoist-test-none");
     assert_eq!(stored_credentials(&file, "b.example").await.unwrap().unwrap().username, "u");
     assert!(stored_credentials(&file, "c.example").await.unwrap_err().to_string().contains("not base64"));
     assert_eq!(stored_credentials(&file, "d.example").await.unwrap(), None);
@@ -252,7 +253,7 @@ async fn truncated_blob_is_reported_and_next_pull_resumes_it() {
     let store = TempImageStore::with(RegistryOptions { max_attempts: 2, retry, ..Default::default() }).await;
     let name = at(proxy.port, "big:1");
     let error = store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
-    assert!(matches!(error, Error::Truncated { got: 1_000_000, .. }), "{error:?}");
+    assert_matches!(error, Error::Truncated { got: 1_000_000, .. });
     assert_eq!(store.partial(), 1_000_000);
     assert!(store.images.get(&name.familiar()).await.is_err());
     broken.store(false, std::sync::atomic::Ordering::SeqCst);
@@ -270,7 +271,7 @@ async fn corrupt_blobs_and_manifests_are_refused() {
     });
     let store = TempImageStore::new().await;
     let error = store.images.pull(&at(proxy.port, "a:1"), PullOptions::default(), quiet()).await.unwrap_err();
-    assert!(matches!(error, Error::Corrupt { .. }), "{error:?}");
+    assert_matches!(error, Error::Corrupt { .. });
     assert_eq!(store.partial(), 0);
 
     // Damages only the layer, near its end, when it is already being unpacked.
@@ -278,14 +279,14 @@ async fn corrupt_blobs_and_manifests_are_refused() {
         if line.contains("/blobs/") { ResponseFault::FlipAt(900_000) } else { ResponseFault::None }
     });
     let error = store.images.pull(&at(proxy.port, "a:1"), PullOptions::default(), quiet()).await.unwrap_err();
-    assert!(matches!(&error, Error::Corrupt { what, .. } if what.starts_with("blob")), "{error:?}");
+    assert_matches!(&error, Error::Corrupt { what, .. } if what.starts_with("blob"));
     assert!(store.names("snapshots/l").is_empty());
 
     let proxy = FaultProxy::before(registry.port, |line| {
         if line.contains("/manifests/") { ResponseFault::FlipAt(50) } else { ResponseFault::None }
     });
     let error = store.images.pull(&at(proxy.port, "a:1"), PullOptions::default(), quiet()).await.unwrap_err();
-    assert!(matches!(error, Error::Corrupt { .. }), "{error:?}");
+    assert_matches!(error, Error::Corrupt { .. });
     store.images.prune(PruneOptions { all: true, ..Default::default() }).await.unwrap();
     assert!(store.names("blobs/sha256").is_empty());
 }
@@ -382,7 +383,7 @@ async fn pull_to_full_disk_reports_it_and_cleans_up() {
         let disk = SmallDisk::new(size);
         let images = hoist_image::ImageStore::open(disk.0.path(), RegistryOptions::default()).await.unwrap();
         let error = images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
-        assert!(matches!(error, Error::DiskFull { .. }), "{error:?}");
+        assert_matches!(error, Error::DiskFull { .. });
         let left = sh("find . -type f | grep -v state.json || true; ls snapshots/l", disk.0.path());
         assert_eq!(left, "");
         drop(images);

@@ -1,6 +1,7 @@
 //! Pulls from and pushes to registries that are slow, overloaded, lose uploads, deny access or deviate from the
 //! specification, as real ones can.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -194,13 +195,13 @@ async fn denied_access_is_not_reported_as_a_failed_login() {
     let name = case.odd.name("theirs:1");
     let with_login =
         case.pull_with(&name, PullOptions { auth: Some(login.clone()), ..Default::default() }).await.unwrap_err();
-    assert!(matches!(with_login, Error::NotAtRegistry { logged_in: true, .. }), "{with_login}");
+    assert_matches!(with_login, Error::NotAtRegistry { logged_in: true, .. }, "{with_login}");
     let without = case.pull("theirs:1").await.unwrap_err();
     assert!(without.to_string().ends_with("or it requires a login"), "{without}");
     case.store.images.tag(&image.id.to_string(), &name).await.unwrap();
     let push = PushOptions { auth: Some(login.clone()), ..Default::default() };
     let refused = case.store.images.push(&name, push, Arc::new(())).await.unwrap_err();
-    assert!(matches!(refused, Error::Denied { .. }), "{refused:?}");
+    assert_matches!(refused, Error::Denied { .. });
     assert!(refused.to_string().contains("your credentials do not grant access"), "{refused}");
 
     // This server issues refresh tokens at a login.
@@ -323,7 +324,7 @@ async fn pull_handles_legacy_and_unusual_manifests() {
     }
     let wanted = PullOptions { platform: Some(hoist_image::Platform::host()), ..Default::default() };
     let error = case.pull_with(&case.odd.name("other:1"), wanted).await.unwrap_err();
-    assert!(matches!(error, Error::NoPlatform { .. }), "{error}");
+    assert_matches!(error, Error::NoPlatform { .. }, "{error}");
 
     // An index within an index, after a malformed entry.
     let index = |entries: &[Value]| json!({"schemaVersion": 2, "manifests": entries});
@@ -339,7 +340,7 @@ async fn pull_handles_legacy_and_unusual_manifests() {
     both["layers"] = json!([case.odd.blob("both", vec![1])]);
     case.odd.manifest("both", "1", media_type::OCI_INDEX, &both);
     let error = case.pull("both:1").await.unwrap_err();
-    assert!(matches!(error, Error::Manifest { .. }), "{error}");
+    assert_matches!(error, Error::Manifest { .. }, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

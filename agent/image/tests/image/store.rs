@@ -1,5 +1,6 @@
 //! The local store: names, loading and saving, containers' snapshots, and recovery after a power failure.
 
+use std::assert_matches;
 use std::io::Cursor;
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ async fn tags_are_added_moved_and_removed() {
     let two = import(images, "two:x", &[("f", b"2")]).await;
     images.tag("one", &reference("other/one:v1")).await.unwrap();
     assert_eq!(images.get("one").await.unwrap().repo_tags, ["one:latest", "other/one:v1"]);
-    assert!(matches!(images.get("two").await, Err(Error::NotFound(n)) if n == "two:latest"));
+    assert_matches!(images.get("two").await, Err(Error::NotFound(n)) if n == "two:latest");
     // A name is moved to another image.
     images.tag("two:x", &reference("one")).await.unwrap();
     assert_eq!(images.get("one").await.unwrap().id, two.id);
@@ -68,7 +69,7 @@ async fn tags_are_added_moved_and_removed() {
         ]
     );
     // An image with names in two repositories can only be removed by id with force.
-    assert!(matches!(images.remove(two.id.short(), ImageRemoveOptions::default()).await, Err(Error::InUse(_))));
+    assert_matches!(images.remove(two.id.short(), ImageRemoveOptions::default()).await, Err(Error::InUse(_)));
     images.remove(two.id.short(), ImageRemoveOptions { force: true, ..Default::default() }).await.unwrap();
     assert!(store.names("blobs/sha256").is_empty() && store.names("snapshots/l").is_empty());
     let history = import(images, "h", &[("f", b"123")]).await;
@@ -262,8 +263,8 @@ async fn a_containers_changes_become_a_layer() {
     ];
     let base = import(images, "base", files).await;
     let snapshot = images.prepare("c1", &base.id).await.unwrap();
-    assert!(matches!(images.prepare("c1", &base.id).await, Err(Error::SnapshotExists(_))));
-    assert!(matches!(images.prepare("../c", &base.id).await, Err(Error::Invalid { .. })));
+    assert_matches!(images.prepare("c1", &base.id).await, Err(Error::SnapshotExists(_)));
+    assert_matches!(images.prepare("../c", &base.id).await, Err(Error::Invalid { .. }));
     assert_eq!(images.snapshot("c1").await.unwrap(), snapshot);
     let script = "echo new > etc/change; rm etc/gone; rm -r d; mkdir d; echo z > d/z; echo n > new; ln new new2; mkdir -m 700 m; chown 3:4 m; mkfifo m/p; ln -s x m/s; cat big > big2; mv big2 big3; touch -d 2001-02-03T04:05:06.7 m/p";
     in_container(images, "c1", script).await;
@@ -412,7 +413,7 @@ async fn reopening_discards_leftovers_and_unsynced_records() {
     after.sync().await.unwrap();
     fs_err::write(root.join("blobs/sha256").join(image.id.hex()), b"{}").unwrap();
     let damaged = ImageStore::open(&root, RegistryOptions::default()).await.unwrap();
-    assert!(matches!(damaged.get("b").await, Err(Error::NotFound(_))));
+    assert_matches!(damaged.get("b").await, Err(Error::NotFound(_)));
     // If neither the state file nor its copy can be read, the error names it, and it is not overwritten.
     fs_err::write(&path, "{").unwrap();
     fs_err::write(path.with_extension("copy"), "{").unwrap();

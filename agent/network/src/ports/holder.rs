@@ -78,6 +78,8 @@ fn owner(inode: u64) -> Option<ResourceHolder> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -96,6 +98,6 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let holder = find("127.0.0.1".parse().unwrap(), port, Protocol::Tcp);
-        assert!(matches!(holder, ResourceHolder::Process { pid, .. } if pid == std::process::id() as i32), "{holder}");
+        assert_matches!(holder, ResourceHolder::Process { pid, .. } if pid == std::process::id() as i32, "{holder}");
     }
 }

@@ -82,6 +82,8 @@ pub fn apparmor_profile(program: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -97,6 +99,6 @@ mod tests {
         let full = explain("make a user namespace", io::Error::from_raw_os_error(libc::ENOSPC)).to_string();
         assert!(full.contains("sysctl -w user.max_user_namespaces="), "{full}");
         let other = explain("make a user namespace", io::Error::from_raw_os_error(libc::EINVAL));
-        assert!(matches!(other, RootlessError::Io { .. }));
+        assert_matches!(other, RootlessError::Io { .. });
     }
 }

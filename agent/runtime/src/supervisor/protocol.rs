@@ -451,6 +451,8 @@ pub fn read_exit(run_dir: &Path) -> io::Result<Option<ProcessExit>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn pair() -> (OwnedFd, OwnedFd) {
@@ -495,7 +497,7 @@ mod tests {
 
         send(&here, &EarlierRequest::Attach(sent), &[]).unwrap();
         let received = receive(&there).unwrap().unwrap().message;
-        assert!(matches!(received, SupervisorRequest::Attach { wants, continues_log: false } if wants == sent));
+        assert_matches!(received, SupervisorRequest::Attach { wants, continues_log: false } if wants == sent);
     }
 
     #[test]

@@ -270,6 +270,7 @@ impl VolumeStore {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -309,7 +310,7 @@ mod tests {
             staged(&store, DataKind::Volume, "log"),
         ];
         store.install_restored("job", restored).unwrap_err();
-        assert!(matches!(store.mount("log", "container"), Err(Error::Restoring { .. })));
+        assert_matches!(store.mount("log", "container"), Err(Error::Restoring { .. }));
 
         fs::remove_file(obstacle).unwrap();
         let store = VolumeStore::open(&root.path().join("root")).unwrap();

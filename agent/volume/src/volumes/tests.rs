@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use hoist_proto::spec::{ClaimHolders, DeletionCause};
 
 use super::*;
@@ -22,7 +24,7 @@ fn volumes_persist_across_reopen() {
     assert_eq!(volumes.inspect("data").unwrap(), made);
     assert_eq!(volumes.inspect(&anonymous.name).unwrap(), anonymous);
     volumes.delete("data", DeletionCause::Removal, &ClaimHolders::Unknown).unwrap();
-    assert!(matches!(volumes.inspect("data"), Err(Error::NotFound(_))));
+    assert_matches!(volumes.inspect("data"), Err(Error::NotFound(_)));
     assert!(!made.mountpoint.exists());
 }
 
@@ -49,7 +51,7 @@ fn volume_stays_mounted_until_last_user_stops() {
     let volumes = VolumeStore::open(dir.path()).unwrap();
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=64k,uid=7")];
     volumes.create(spec("ram", &options)).unwrap();
-    assert!(matches!(volumes.create(spec("ram", &options[..2])), Err(Error::Exists(_))));
+    assert_matches!(volumes.create(spec("ram", &options[..2])), Err(Error::Exists(_)));
     let path = volumes.mount("ram", "one").unwrap();
     assert_eq!(volumes.mount("ram", "two").unwrap(), path);
     assert_eq!(std::os::unix::fs::MetadataExt::uid(&std::fs::metadata(&path).unwrap()), 7);
@@ -65,7 +67,7 @@ fn bad_names_and_paths_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let volumes = VolumeStore::open(dir.path()).unwrap();
     for name in ["a", "../x", ".hidden", "with space", "a/b"] {
-        assert!(matches!(volumes.create(spec(name, &[])), Err(Error::Invalid(_))), "{name}");
+        assert_matches!(volumes.create(spec(name, &[])), Err(Error::Invalid(_)), "{name}");
     }
     std::fs::create_dir(dir.path().join("in")).unwrap();
     std::os::unix::fs::symlink("/etc", dir.path().join("out")).unwrap();

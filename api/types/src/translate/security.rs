@@ -73,6 +73,8 @@ fn is_label(value: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn options(options: &[&str]) -> Result<Security, InvalidRequest> {
@@ -93,7 +95,7 @@ mod tests {
         assert!(got.no_new_privileges && got.unmasked_paths);
         assert_eq!(got.selinux, ["type:spc_t"]);
         assert_eq!(got.apparmor.as_deref(), Some("unconfined"));
-        assert!(matches!(got.seccomp, SeccompChoice::Profile(text) if text.contains("SCMP_ACT_ALLOW")));
+        assert_matches!(got.seccomp, SeccompChoice::Profile(text) if text.contains("SCMP_ACT_ALLOW"));
         for option in ["x", "label=x", "seccomp=/a/file", "no-new-privileges=maybe", "x=y"] {
             assert!(options(&[option]).is_err(), "{option}");
         }

@@ -80,6 +80,8 @@ impl fmt::Display for DaemonHost {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -88,7 +90,7 @@ mod tests {
         assert_eq!(DaemonHost::parse("/run/x.sock").unwrap(), DaemonHost::Unix("/run/x.sock".into()));
         assert_eq!(DaemonHost::parse("tcp://10.0.0.1").unwrap(), DaemonHost::Tcp("10.0.0.1:2375".into()));
         assert_eq!(DaemonHost::parse("tcp://[::1]:99").unwrap(), DaemonHost::Tcp("[::1]:99".into()));
-        assert!(matches!(DaemonHost::parse("ssh://me@there").unwrap(), DaemonHost::Ssh(_)));
+        assert_matches!(DaemonHost::parse("ssh://me@there").unwrap(), DaemonHost::Ssh(_));
         for bad in ["ssh://", "http+unix://x", "unix://", "run/x.sock", "", "tcp://"] {
             assert!(DaemonHost::parse(bad).is_err(), "{bad}");
         }

@@ -160,6 +160,8 @@ fn destination(entry: &str, epoch: bool) -> Result<OutputDestination, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn read(entries: &[&str], wanted: OutputFlags) -> Result<Vec<OutputDestination>, String> {
@@ -176,7 +178,7 @@ mod tests {
         let local = OutputDestination { order: RequestedOutput::Local, path: Some("out".into()), unpacked: false };
         assert_eq!(plain(&["out"]).unwrap(), [local]);
         assert_eq!(plain(&["-"]).unwrap()[0].order, RequestedOutput::Tar);
-        assert!(matches!(plain(&["type=oci,dest=a.tar"]).unwrap()[0].order, RequestedOutput::Oci(_)));
+        assert_matches!(plain(&["type=oci,dest=a.tar"]).unwrap()[0].order, RequestedOutput::Oci(_));
         assert!(plain(&["type=oci,dest=a,tar=false"]).unwrap()[0].unpacked);
         assert_eq!(plain(&[]).unwrap(), [OutputDestination::on_daemon(RequestedOutput::stored_image(false))]);
         assert_eq!(plain(&["type=docker"]).unwrap(), plain(&[]).unwrap());

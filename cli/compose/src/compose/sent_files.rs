@@ -195,7 +195,7 @@ async fn upload(context: &Context, path: &Path, image: &str) -> Result<(), Failu
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::PermissionsExt};
+    use std::{assert_matches, fs, os::unix::fs::PermissionsExt};
 
     use super::*;
 
@@ -226,6 +226,6 @@ mod tests {
         assert_eq!(BTreeSet::from_iter(names).len(), 4);
 
         fs::File::create(&file).unwrap().set_len(MAX_SENT_BYTES).unwrap();
-        assert!(matches!(image_name(dir.path()), Err(Unsendable::TooLarge)));
+        assert_matches!(image_name(dir.path()), Err(Unsendable::TooLarge));
     }
 }

@@ -156,6 +156,8 @@ fn digest(mut content: impl Read) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const ARCHIVE: &str = "hoist-0.12.0-linux-x86_64.tar.gz";
@@ -163,7 +165,7 @@ mod tests {
     #[tokio::test]
     async fn directory_without_manifest_must_have_one_version() {
         let directory = tempfile::tempdir().unwrap();
-        assert!(matches!(Release::open(directory.path()).await, Err(ReleaseError::Empty(_))));
+        assert_matches!(Release::open(directory.path()).await, Err(ReleaseError::Empty(_)));
 
         fs_err::write(directory.path().join(ARCHIVE), "one").unwrap();
         let release = Release::open(directory.path()).await.unwrap();
@@ -172,7 +174,7 @@ mod tests {
         assert!(missing.contains("no archive for the architecture aarch64, only for x86_64"), "{missing}");
 
         fs_err::write(directory.path().join("hoist_0.11.0_amd64.deb"), "two").unwrap();
-        assert!(matches!(Release::open(directory.path()).await, Err(ReleaseError::SeveralVersions(_))));
+        assert_matches!(Release::open(directory.path()).await, Err(ReleaseError::SeveralVersions(_)));
     }
 
     #[tokio::test]
@@ -183,6 +185,6 @@ mod tests {
         fs_err::write(directory.path().join(MANIFEST_NAME), manifest).unwrap();
 
         fs_err::write(directory.path().join(ARCHIVE), "two").unwrap();
-        assert!(matches!(Release::open(directory.path()).await, Err(ReleaseError::Damaged(_))));
+        assert_matches!(Release::open(directory.path()).await, Err(ReleaseError::Damaged(_)));
     }
 }

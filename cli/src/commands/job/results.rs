@@ -156,6 +156,8 @@ fn refuse_directory(path: &Path) -> Result<(), UnpackError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use EntryType::{Char, Directory, Link, Regular, Symlink};
 
     use super::*;
@@ -224,9 +226,9 @@ mod tests {
         let whole = archive(&[("results", Regular, "new")]);
         fs_err::write(&out, "old").unwrap();
 
-        assert!(matches!(unpack(&whole[..TAR_BLOCK_BYTES + 1], &out), Err(UnpackError::Truncated)));
+        assert_matches!(unpack(&whole[..TAR_BLOCK_BYTES + 1], &out), Err(UnpackError::Truncated));
         assert_eq!(fs_err::read_to_string(&out).unwrap(), "old");
         assert_eq!(fs_err::read_dir(root.path()).unwrap().count(), 1);
-        assert!(matches!(unpack(&whole[..2 * TAR_BLOCK_BYTES], &out), Err(UnpackError::Truncated)));
+        assert_matches!(unpack(&whole[..2 * TAR_BLOCK_BYTES], &out), Err(UnpackError::Truncated));
     }
 }

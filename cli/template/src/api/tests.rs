@@ -1,5 +1,7 @@
 //! Compares the types with the API's own description, and tests the results.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Every field in the API's description (version 1.56) of the objects that can be inspected, with its kind. The paths
@@ -75,6 +77,6 @@ fn every_referenced_type_is_defined() {
     let count: usize = TYPE_DEFINITIONS.iter().map(|text| text.split("\n\n").count()).sum();
     assert_eq!(API_STRUCTS.len(), count, "a type is defined twice");
     for kind in ApiObjectKind::TYPED_KINDS {
-        assert!(matches!(value(kind, Json::Null), Value::Object(_)), "{kind:?}");
+        assert_matches!(value(kind, Json::Null), Value::Object(_), "{kind:?}");
     }
 }

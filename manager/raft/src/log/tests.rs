@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
@@ -121,7 +123,7 @@ fn log_cannot_be_opened_by_a_second_daemon() {
     let dir = tempfile::tempdir().unwrap();
     let _log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     let err = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap_err();
-    assert!(matches!(err, LogError::InUse { .. }), "{err}");
+    assert_matches!(err, LogError::InUse { .. }, "{err}");
 }
 
 /// No secret from an entry is on the disk in plain text.

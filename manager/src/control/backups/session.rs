@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     sync::{Mutex, PoisonError},
     time::Duration,
 };
@@ -160,7 +159,7 @@ impl<'a, N: BackupNodes> NodeSession<'a, N> {
     }
 
     /// Makes the nodes keep what they have, also those that only wait for others.
-    pub(super) async fn keep_alive(&self) -> Infallible {
+    pub(super) async fn keep_alive(&self) -> ! {
         loop {
             sleep(KEEPALIVE_INTERVAL).await;
             self.tell_all(self.step(PollSession), POLL_TIMEOUT).await;

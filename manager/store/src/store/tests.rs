@@ -1,4 +1,4 @@
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::{Clock, ManualClock},
@@ -123,7 +123,7 @@ async fn a_write_based_on_an_old_version_is_refused_and_changes_nothing() {
         })
         .await
         .unwrap_err();
-    assert!(matches!(err, StoreError::Conflict { read: 1, found: 2, .. }), "{err}");
+    assert_matches!(err, StoreError::Conflict { read: 1, found: 2, .. }, "{err}");
     assert_eq!(store.view(|tables| tables.services().len()), 1);
     // The working copy has forgotten the failed transaction too.
     store.update(|tx| tx.put(service("other"))).await.unwrap();
@@ -164,9 +164,9 @@ async fn lagging_watcher_is_asked_to_resync() {
     for _ in 0..2000 {
         store.update(|tx| tx.modify::<Service>(&web.id, |_| ())).await.unwrap();
     }
-    assert!(matches!(watch.next().await, WatchWakeup::Resync));
+    assert_matches!(watch.next().await, WatchWakeup::Resync);
     store.update(|tx| tx.modify::<Service>(&web.id, |_| ())).await.unwrap();
-    assert!(matches!(watch.next().await, WatchWakeup::Commits(commits) if commits.len() == 1));
+    assert_matches!(watch.next().await, WatchWakeup::Commits(commits) if commits.len() == 1);
 }
 
 #[tokio::test]
@@ -197,7 +197,7 @@ async fn a_snapshot_restores_everything() {
 /// `.cargo/config.toml` sets the seed for all crates.
 #[test]
 fn property_tests_are_seeded() {
-    assert!(matches!(proptest::test_runner::Config::default().rng_seed, proptest::test_runner::RngSeed::Fixed(_)));
+    assert_matches!(proptest::test_runner::Config::default().rng_seed, proptest::test_runner::RngSeed::Fixed(_));
 }
 
 #[test]
@@ -387,7 +387,7 @@ async fn transactions_during_a_commit_are_batched() {
     let wrong =
         store.update(|tx| tx.put(Service { meta: RecordMeta { version: 1, ..RecordMeta::default() }, ..web.clone() }));
     let wrong = tokio::time::timeout(Duration::from_secs(5), wrong).await.unwrap().unwrap_err();
-    assert!(matches!(wrong, StoreError::Conflict { read: 1, .. }), "{wrong}");
+    assert_matches!(wrong, StoreError::Conflict { read: 1, .. }, "{wrong}");
     assert_eq!(store.view(|tables| tables.services().len()), 0);
     slow.go.add_permits(2);
     first.await.unwrap().unwrap();
@@ -457,8 +457,8 @@ async fn oversized_batch_is_committed_in_parts() {
         outcomes.push(writer.await.unwrap());
     }
     assert!(outcomes[..3].iter().all(Result::is_ok), "{outcomes:?}");
-    assert!(matches!(outcomes[3], Err(StoreError::Propose(ProposeError::TooLarge { size: 3, .. }))), "{outcomes:?}");
-    assert!(matches!(outcomes[4], Err(StoreError::Propose(ProposeError::Dropped))), "{outcomes:?}");
+    assert_matches!(outcomes[3], Err(StoreError::Propose(ProposeError::TooLarge { size: 3, .. })), "{outcomes:?}");
+    assert_matches!(outcomes[4], Err(StoreError::Propose(ProposeError::Dropped)), "{outcomes:?}");
     assert_eq!(store.view(|tables| tables.services().len()), 3);
 }
 
@@ -474,7 +474,7 @@ async fn failed_transaction_keeps_earlier_transactions_writes() {
             tx.put(service("web"))
         })
         .await;
-    assert!(matches!(failed, Err(StoreError::NameTaken { .. })));
+    assert_matches!(failed, Err(StoreError::NameTaken { .. }));
     slow.go.add_permits(2);
     first.await.unwrap().unwrap();
     store.update(|tx| tx.modify::<Service>(&web.id, |s| s.spec_hash.push('x'))).await.unwrap();
@@ -494,10 +494,10 @@ impl Proposer for RefusingProposer {
 async fn uncommitted_writes_are_not_visible() {
     let store = Store::new(Arc::new(ManualClock::default()));
     let err = store.update(|tx| tx.put(service("web"))).await.unwrap_err();
-    assert!(matches!(err, StoreError::Propose(ProposeError::Stopped)));
+    assert_matches!(err, StoreError::Propose(ProposeError::Stopped));
     store.serve(Arc::new(RefusingProposer));
     let err = store.update(|tx| tx.put(service("web"))).await.unwrap_err();
-    assert!(matches!(err, StoreError::Propose(ProposeError::NotLeader { leader: Some(7) })));
+    assert_matches!(err, StoreError::Propose(ProposeError::NotLeader { leader: Some(7) }));
     store
         .update(|tx| {
             assert_eq!(tx.services().len(), 0);

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::fs;
 
 use hoist_proto::{
@@ -64,7 +65,7 @@ fn a_claimed_volume_is_neither_created_again_nor_mistaken_for_a_new_one() {
     fs::rename(&volumes, &disk).unwrap();
     node.reopen();
     assert_eq!(node.absence(&mount), Some(Absence::NoVolume));
-    assert!(matches!(node.store.ensure(spec()), Err(Error::Missing { .. })));
+    assert_matches!(node.store.ensure(spec()), Err(Error::Missing { .. }));
 
     node.store.create(spec()).unwrap();
     assert_eq!(node.absence(&mount), Some(Absence::OtherVolume));
@@ -109,7 +110,7 @@ fn another_service_does_not_create_a_claimed_directory_again() {
     let owner = ClaimOwner { service_name: "blog_web".into(), slot: 1 };
     let other = Claim { owner, service: ServiceId::random(), ..node.claimant.clone() };
     let check = |has_container| node.store.check_claimed_data(Some(&other), &mounts, |_| has_container);
-    assert!(matches!(check(true), Err(Error::Missing { .. })));
+    assert_matches!(check(true), Err(Error::Missing { .. }));
     check(false).unwrap();
 }
 
@@ -163,7 +164,7 @@ fn an_anonymous_volume_from_the_trash_does_not_displace_its_successor() {
     node.written_volume("");
     let claims = node.store.claims();
 
-    assert!(matches!(node.store.undelete(&deleted, None), Err(Error::Superseded { .. })));
+    assert_matches!(node.store.undelete(&deleted, None), Err(Error::Superseded { .. }));
     node.store.undelete(&deleted, Some("before")).unwrap();
     assert_eq!(node.store.claims(), claims);
 }
