@@ -245,3 +245,18 @@ fn starting_containers_by_hand_keeps_within_the_rule_s_gpus() {
     ci.sh("hoist restart shop-two; hoist stop shop-two; hoist start shop-one").ok();
     ci.sh("hoist compose stop llm; hoist start shop-llm-1").ok();
 }
+
+#[test]
+fn a_rule_with_a_wildcard_keeps_the_names_of_its_projects_free() {
+    let team = Team::new(1, 0);
+    team.set_rules(&format!("{RULES}  '*': {{view: [support]}}\n"));
+    let bea = team.user("bea", "billing");
+    let file = |name: &str| {
+        format!("services: {{db: {{{IDLE}, volumes: [data:/data]}}}}\nvolumes: {{data: {{name: {name}}}}}")
+    };
+
+    bea.write("compose.yaml", &file("pr-8_data"));
+    bea.is_refused("up -d", "which has a name of another project");
+
+    bea.up(&file("old-invoices_data")).ok();
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{
     label,
-    spec::{Config, ResourceKind, Route, Secret, ServiceSpec, name_fits},
+    spec::{Config, ProjectRole, ResourceKind, Route, Secret, ServiceSpec, name_fits},
 };
 use hoist_store::{RecordIndex, Tables};
 
@@ -140,14 +140,25 @@ impl Review<'_> {
 
     /// Refuses a new name that another project would get by default, and could then not have.
     pub(super) fn unclaimed_name(&mut self, kind: &str, name: &str) {
-        let is_default_of =
-            |project: &String| name.strip_prefix(project).is_some_and(|rest| rest.starts_with(['_', '-']));
+        // The projects that have this among their default names.
+        let projects = || name.match_indices(['_', '-']).map(|(at, _)| &name[..at]);
+        let is_own = projects().any(|project| project == self.confinement.project);
 
-        if !is_default_of(&self.confinement.project) && self.confinement.other_projects.iter().any(is_default_of) {
+        if !is_own && projects().any(|project| self.is_anothers_project(project)) {
             let what = format!("{kind} {name}, which has a name of another project,");
             let change = format!("choose one such as {}_NAME", self.confinement.project);
             self.refuse(self.confinement.needs_change(&what, &change));
         }
+    }
+
+    /// Returns whether this is another project that exists, or that a rule such as `pr-*` keeps for other users. A rule that
+    /// begins with `*` keeps none, as it would leave hardly a name free.
+    fn is_anothers_project(&self, project: &str) -> bool {
+        let mut patterns = self.tables.access_rules().into_iter().flat_map(|rules| rules.projects.keys());
+        let is_kept = patterns.any(|pattern| !pattern.starts_with('*') && name_fits(pattern, project));
+
+        self.confinement.other_projects.contains(project)
+            || is_kept && !self.confinement.rights.may(ProjectRole::Deploy, project)
     }
 
     /// Checks a secret or config that is used, by the id of its record.
