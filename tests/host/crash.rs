@@ -134,6 +134,30 @@ fn stopped_daemon_removes_its_socket_and_leaves_containers_running() {
 }
 
 #[test]
+fn a_starting_daemon_denies_no_name_of_a_container_that_it_has_yet_to_restore() {
+    let mut host = TestHost::new();
+    host.busybox();
+    host.hoist(&["network", "create", "back"]).ok();
+    let names = ["one", "two", "three", "four"];
+    for name in names {
+        host.hoist(&["run", "-d", "--network", "back", "--name", name, "busybox", "sleep", "600"]).ok();
+    }
+
+    // Each asks for the next, so the one that is restored first asks for one that is not.
+    for (name, next) in names.iter().zip(names.iter().cycle().skip(1)) {
+        let ask = format!("for _ in $(seq 20000); do nslookup -type=a {next} 2>&1; usleep 5000; done >/answers");
+        host.hoist(&["exec", "-d", name, "sh", "-c", &ask]).ok();
+    }
+    host.restart_with(&[]);
+
+    for name in names {
+        let answers = || host.hoist(&["exec", name, "cat", "/answers"]).ok();
+        assert!(wait_until(|| answers().contains("Name:\t")));
+        assert!(!answers().contains("can't find"), "{name}");
+    }
+}
+
+#[test]
 fn names_resolve_while_no_daemon_runs() {
     let mut host = TestHost::new();
     host.busybox();

@@ -64,6 +64,9 @@ impl NetworkCore {
             self.rebuild_firewall()?;
         }
         self.predefine()?;
+
+        // A container's name server takes over as soon as it is restored, and must know the other containers by then.
+        records.iter().filter(|record| self.has_survived(record)).for_each(|record| self.restore_names(record));
         for record in records {
             let container = record.container.clone();
             if let Err(error) = self.adopt(record) {
@@ -215,12 +218,23 @@ impl NetworkCore {
         self.create_bridge_network(wanted, Some(bridge), None).map(drop)
     }
 
-    /// Restores a container from its record.
+    /// Nothing is left of a container's network if the machine was restarted, or its namespace was unmounted.
+    fn has_survived(&self, record: &ContainerNetworkRecord) -> bool {
+        !record.sandbox || netns::is_pinned(&self.store.namespace(&record.container))
+    }
+
+    fn restore_names(&self, record: &ContainerNetworkRecord) {
+        for endpoint in record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()) {
+            self.directory.join(endpoint);
+        }
+        self.directory.set_healthy(&record.container, !record.unhealthy);
+    }
+
+    /// Restores a container from its record, except for its names.
     fn adopt(&mut self, record: ContainerNetworkRecord) -> Result<(), Error> {
         let container = record.container.clone();
         let path = self.store.namespace(&container);
-        if record.sandbox && !netns::is_pinned(&path) {
-            // The machine was restarted, or the namespace was unmounted: nothing of it is left.
+        if !self.has_survived(&record) {
             return self.store.remove_record(&container);
         }
         let mut held = AttachedContainer { record, live: None, resolver: None };
@@ -240,11 +254,7 @@ impl NetworkCore {
                 }
                 self.reattach(endpoint)?;
             }
-            if endpoint.interface.is_some() {
-                self.directory.join(endpoint);
-            }
         }
-        self.directory.set_healthy(&container, !held.record.unhealthy);
         self.ports.adopt(&container, &held.record.ports, &self.target(&held.record));
         self.containers.insert(container.clone(), held);
         self.start_name_server(&container);
