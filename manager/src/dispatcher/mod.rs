@@ -358,7 +358,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             SlotContainer { id: &asked.container_id, name: &asked.container_name, node: &node, slot: asked.slot };
 
         let successor = self.inner.store.view(|tables| {
-            SlotHolders::of(tables, &service).successor_of(container).map(|task| match &task.node {
+            let holders = SlotHolders::of(tables, &service);
+            if holders.is_rolled_back(container.id) {
+                return Some("the earlier release, which \"hoist compose start\" starts".to_owned());
+            }
+
+            holders.successor_of(container).map(|task| match &task.node {
                 Some(node) => format!("{} on node {}", task.name, node_name(tables, node)),
                 None => "a task that is waiting for a node".to_owned(),
             })

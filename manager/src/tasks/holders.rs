@@ -11,7 +11,7 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::release::is_abandoned;
+use super::release::{is_abandoned, is_rolled_back};
 
 /// A container that was created for a slot.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +36,8 @@ pub struct SlotHolders {
     slots: BTreeMap<SlotKey, Vec<Arc<Task>>>,
     /// The containers of all tasks. Others may only have copied a task's labels.
     container_ids: BTreeSet<String>,
+    /// Those of a release that was rolled back. If the service is stopped, no task has taken their place yet.
+    rolled_back_ids: BTreeSet<String>,
 }
 
 impl SlotHolders {
@@ -58,7 +60,19 @@ impl SlotHolders {
         }
 
         let container_ids = tables.tasks_of(service).filter_map(|task| task.status.container_id.clone()).collect();
-        Self { slots, container_ids }
+
+        let restored = tables.services().get(service).filter(|service| is_rolled_back(service));
+        let is_withdrawn =
+            |task: &&Arc<Task>| !is_wanted(task) && restored.is_some_and(|service| task.spec_hash != service.spec_hash);
+        let withdrawn = slots.values().flatten().filter(is_withdrawn);
+        let rolled_back_ids = withdrawn.filter_map(|task| task.status.container_id.clone()).collect();
+
+        Self { slots, container_ids, rolled_back_ids }
+    }
+
+    /// Returns whether a container has a release that was rolled back, although it is still the last of its slot.
+    pub fn is_rolled_back(&self, container_id: &str) -> bool {
+        self.rolled_back_ids.contains(container_id)
     }
 
     /// Returns the task that has taken a container's place, or is waiting for a node to do so.

@@ -200,3 +200,25 @@ fn up_says_when_it_cannot_undo_or_leaves_a_service_stopped() {
     assert!(shop.shell("m1", "hoist compose stop; hoist up -d").fails(1).contains("hoist compose start db"));
     assert!(shop.shell("m1", "hoist down; hoist up -d 2>&1").ok().contains("no earlier release to return to"));
 }
+
+#[test]
+fn nothing_starts_the_failed_release_of_a_stopped_service_again() {
+    let shop = machine_with_broken_rebuild();
+    shop.m1("compose stop").ok();
+    assert!(shop.m1("up -d").fails(1).contains("stopped as before"));
+
+    assert!(shop.m1("start shop-db-1").fails(1).contains("hoist compose start"));
+    shop.m1("compose restart").ok();
+
+    assert!(wait_until(|| shop.m1("compose exec -T db cat /data/rows").stdout == "good\ngood\n"));
+}
+
+#[test]
+fn a_release_that_is_created_and_then_restarted_is_undone() {
+    let shop = machine_with_broken_rebuild();
+    shop.m1("compose create").ok();
+
+    assert!(shop.m1("compose restart").code <= 1);
+
+    shop.wait_for("m1", "compose history --format {{.Outcome}}", "rolled back");
+}

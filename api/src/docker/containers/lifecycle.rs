@@ -83,7 +83,12 @@ pub async fn restart(
     params: QueryParams,
 ) -> StatusResult {
     check_place_in_queue(&state, &id, &params).await?;
+    let was_up = state.engine.inspect(&id).await?.state.status.is_up();
+
     state.engine.restart(&id, stop_options(version, &headers, &params)?).await?;
+    if !was_up {
+        super::replicas::note_start(&state, &id).await;
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

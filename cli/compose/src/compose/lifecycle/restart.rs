@@ -1,4 +1,4 @@
-//! `hoist compose restart`. The containers remain, so only the engine is involved, except for a cluster's stopped services.
+//! `hoist compose restart`. The containers remain, so only the engine is involved, except for some stopped services.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure
 use hoist_compose::model::DependencyCondition;
 use hoist_proto::{
     label::DEPENDS_ON,
-    spec::{ProjectEvent, ServiceLifecycle, StartOptions},
+    spec::{ProjectEvent, Service, ServiceLifecycle, StartOptions, UpdateState},
 };
 
 use super::{
@@ -42,7 +42,7 @@ pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArg
         }
     }
 
-    let stopped = stopped_in_cluster(context, &known.name, &found).await?;
+    let stopped = left_to_managers(context, &known.name, &found).await?;
     found.retain(|container| container.is_running() || !stopped.iter().any(|name| name == owner(container)));
     // A service that cannot start does not keep the others from being restarted.
     let started = start_alone(context, args, &known.name, stopped).await;
@@ -79,14 +79,28 @@ async fn start_alone(context: &Context, args: &ProjectArgs, name: &str, services
     change(context, args, name, "start", &options).await.map(drop)
 }
 
-/// Returns those of the containers' services that a cluster holds stopped. If they ran without its knowledge, the next `up`
-/// could start them a second time on another node.
-async fn stopped_in_cluster(context: &Context, name: &str, containers: &[Container]) -> Result<Vec<String>, Failure> {
-    if containers.iter().all(|container| container.node.is_none()) {
+/// Whether a service's containers may have a release that only the managers can try, or that has failed.
+fn has_guarded_release(service: &Service) -> bool {
+    let update = service.update.as_ref().map(|update| update.state);
+    matches!(update, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
+        || service.spec.follow.as_ref().is_some_and(|policy| policy.undoes_data)
+}
+
+/// Returns those of the containers' stopped services that the managers have to start. In a cluster these are all: if they
+/// ran without its knowledge, the next `up` could start them a second time on another node.
+async fn left_to_managers(context: &Context, name: &str, containers: &[Container]) -> Result<Vec<String>, Failure> {
+    let is_cluster = containers.iter().any(|container| container.node.is_some());
+    if !is_cluster && containers.iter().all(Container::is_running) {
         return Ok(Vec::new());
     }
 
-    let services = project::records(context, name).await?.map(|records| records.services).unwrap_or_default();
+    let records = match project::records(context, name).await {
+        // A single machine restarts containers without its manager too.
+        Err(_) if !is_cluster => None,
+        records => records?,
+    };
+    let mut services = records.map(|records| records.services).unwrap_or_default();
+    services.retain(|service| is_cluster || has_guarded_release(service));
     let stopped = services.into_iter().filter(|service| {
         matches!(service.spec.lifecycle, ServiceLifecycle::Created | ServiceLifecycle::Stopped)
             || service.spec.is_asleep()
