@@ -555,6 +555,30 @@ fn task_is_not_stopped_while_a_slow_node_still_routes_to_it() {
 }
 
 #[test]
+fn a_starting_daemon_denies_no_name_of_a_service() {
+    let mut cluster = two();
+    let create = |name: &str, host: usize, script: &str| {
+        let node = format!("node.id=={}", cluster.node_id(host));
+        let common = ["service", "create", "--name", name, "--network", "net", "--constraint", &node];
+        let rest = ["--stop-grace-period", "0s", "busybox", "sh", "-c", script];
+        cluster.hosts[0].hoist(&[&common[..], &rest[..]].concat()).ok();
+    };
+    cluster.hosts[0].hoist(&["network", "create", "-d", "overlay", "net"]).ok();
+    create("web", 0, "sleep 1000");
+    create("client", 1, "while :; do nslookup -type=a web 2>&1; usleep 5000; done");
+    let client = container(&cluster, 1, "client");
+    assert!(wait_until(|| cluster.hosts[1].hoist(&["logs", &client]).stdout.contains("Name:\t")));
+
+    // A daemon that is stopped, unlike one that is killed, hands the cluster's names to its helper.
+    cluster.hosts[1].replace_daemon(support::HOIST, &[]);
+    cluster.wait_for(0, 2, 1);
+
+    let answers = cluster.hosts[1].hoist(&["logs", &client]).ok();
+    let (_, since_first) = answers.split_once("Name:\t").unwrap();
+    assert_eq!(since_first.lines().find(|line| line.contains("can't find")), None);
+}
+
+#[test]
 fn no_request_fails_while_a_daemon_starts() {
     let mut cluster = two();
     let worker = format!("node.id=={}", cluster.node_id(1));

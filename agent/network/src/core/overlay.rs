@@ -424,6 +424,8 @@ impl NetworkCore {
             tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect();
         let ports = all.iter().flat_map(|service| &service.ports).map(|port| (port.protocol, port.published)).collect();
         let changed = self.change_services(&network.id, all, &gone);
+        self.directory.pending.arrived(&network.id);
+
         let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
         changed.and(if is_mesh { self.keep_mesh_ports(&ports) } else { Ok(()) })
     }

@@ -51,6 +51,9 @@ impl NetworkCore {
             if network.is_encrypted() {
                 self.untold.insert(network.id.clone());
             }
+            if network.overlay.is_some() {
+                self.directory.pending.expect(&network.id);
+            }
             self.networks.insert(network.id.clone(), net);
         }
         self.drop_unused_secure()?;

@@ -7,6 +7,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use serde::{Deserialize, Serialize};
 
+use super::pending::PendingNames;
 use crate::model::{Endpoint, OverlayPeer};
 use crate::options::DnsOptions;
 
@@ -14,6 +15,7 @@ use crate::options::DnsOptions;
 #[derive(Debug)]
 pub(crate) struct DnsDirectory {
     pub(super) options: DnsOptions,
+    pub(crate) pending: PendingNames,
     state: RwLock<DnsRecords>,
     rotation: AtomicUsize,
 }
@@ -124,7 +126,7 @@ impl DnsDirectory {
 
     /// Creates a directory with the names of another one.
     pub(super) fn with(options: DnsOptions, state: DnsRecords) -> Self {
-        Self { options, state: RwLock::new(state), rotation: AtomicUsize::new(0) }
+        Self { options, pending: PendingNames::default(), state: RwLock::new(state), rotation: AtomicUsize::new(0) }
     }
 
     pub(super) fn copy(&self) -> DnsRecords {
@@ -209,6 +211,13 @@ impl DnsDirectory {
     /// Removes a network with all its members on other machines.
     pub(crate) fn forget_network(&self, network: &str) {
         self.write().zones.remove(network);
+        self.pending.arrived(network);
+    }
+
+    /// Waits until the directory has all names that a container may see, which it lacks only while the daemon starts.
+    pub(super) async fn wait_until_complete(&self, container: &str) {
+        let networks = self.read().places.get(container).cloned().unwrap_or_default();
+        self.pending.wait_for(&networks).await;
     }
 
     pub(crate) fn set_healthy(&self, container: &str, healthy: bool) {
@@ -278,6 +287,7 @@ impl DnsDirectory {
 
 #[cfg(test)]
 mod tests {
+    use super::pending::PendingNames;
     use super::*;
     use crate::model::ConnectRequest;
 

@@ -9,6 +9,7 @@ mod answer;
 mod directory;
 mod forward;
 mod keep;
+mod pending;
 mod scope;
 mod server;
 pub(crate) mod socket;

@@ -97,12 +97,12 @@ async fn datagrams(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
                     let _ = socket.send_to(&bytes, client).await;
                 }
             }
-            QueryAction::Forward(fallback) if waiting.len() < MAX_PENDING_FORWARDS => {
+            QueryAction::Forward(_) if waiting.len() < MAX_PENDING_FORWARDS => {
                 let (socket, shared, query) = (socket.clone(), shared.clone(), query.to_vec());
                 waiting.spawn(async move {
-                    let options = &shared.directory.options;
-                    let reply = forward::forward(&scope, options, &query, fallback, DnsTransport::Datagram).await;
-                    let _ = socket.send_to(&reply, client).await;
+                    if let Some(reply) = resolve_unknown(&shared, &query, DnsTransport::Datagram).await {
+                        let _ = socket.send_to(&reply, client).await;
+                    }
                 });
             }
             QueryAction::Forward(_) => {
@@ -139,16 +139,30 @@ async fn connection(shared: Arc<DnsServerState>, mut stream: TcpStream) {
         let reply = match answer::decide(&shared.directory, &scope.container, &query) {
             QueryAction::Ignore => return,
             QueryAction::Answer(message) => answer::encode(&message, None),
-            QueryAction::Forward(fallback) => {
-                let options = &shared.directory.options;
-                Some(forward::forward(&scope, options, &query, fallback, DnsTransport::Stream).await)
-            }
+            QueryAction::Forward(_) => resolve_unknown(&shared, &query, DnsTransport::Stream).await,
         };
         let Some(reply) = reply else { return };
         let Ok(length) = u16::try_from(reply.len()) else { return };
         let framed = [&length.to_be_bytes(), reply.as_slice()].concat();
         if stream.write_all(&framed).await.is_err() {
             return;
+        }
+    }
+}
+
+/// Answers a query for a name that the directory lacks. Other servers are asked only once it is certain to be none of ours.
+async fn resolve_unknown(shared: &DnsServerState, query: &[u8], transport: DnsTransport) -> Option<Vec<u8>> {
+    let directory = &shared.directory;
+    let scope = shared.scope();
+    directory.wait_until_complete(&scope.container).await;
+
+    match answer::decide(directory, &scope.container, query) {
+        QueryAction::Ignore => None,
+        QueryAction::Answer(message) => {
+            answer::encode(&message, (transport == DnsTransport::Datagram).then(|| limit(query)))
+        }
+        QueryAction::Forward(fallback) => {
+            Some(forward::forward(&scope, &directory.options, query, fallback, transport).await)
         }
     }
 }
