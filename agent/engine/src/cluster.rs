@@ -23,6 +23,15 @@ pub enum NewVolume {
     Filled,
 }
 
+/// What has taken the place of a service's container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Successor {
+    /// A task, with its node, in words for users.
+    Task(String),
+    /// The release to which its stopped service was rolled back.
+    EarlierRelease,
+}
+
 /// The cluster's knowledge of volumes and images, provided by the node's agent. Errors are messages for users.
 pub trait ClusterData: fmt::Debug + Send + Sync {
     fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<VolumeHolders, String>>;
@@ -30,8 +39,8 @@ pub trait ClusterData: fmt::Debug + Send + Sync {
     /// Returns what services and jobs need, whether or not they have containers on this machine.
     fn in_use(&self) -> BoxFuture<'_, ResourcesInUse>;
 
-    /// Names the task that has taken the place of a service's container, if one is known to have.
-    fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<String>>;
+    /// Returns what has taken the place of a service's container, if anything is known to have.
+    fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<Successor>>;
 
     /// Takes a container out of its routes until the result is dropped, and waits for its requests, at most for `timeout`.
     fn drain<'a>(&'a self, id: &'a str, timeout: Option<Duration>) -> BoxFuture<'a, Option<Box<dyn Send>>>;

@@ -51,7 +51,7 @@ mod selinux;
 mod spec;
 mod streams;
 
-pub use cluster::{ClusterData, NewVolume, VolumeHolders};
+pub use cluster::{ClusterData, NewVolume, Successor, VolumeHolders};
 pub use cluster_networks::{ClusterNetworkProvider, NetworkJoinRequest};
 pub use container::friendly_name;
 pub use defaults::ContainerDefaults;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use hoist_engine::{ClusterData, VolumeHolders};
+use hoist_engine::{ClusterData, Successor, VolumeHolders};
 use hoist_proto::{
     label::{SPEC_HASH, TASK_SERVICE},
     spec::{Claim, ContainerSpec, DataKind, FileContent, Mount, ResourcesInUse, TaskState, VolumeSpec},
@@ -153,7 +153,7 @@ impl ClusterData for EngineMachine {
         })
     }
 
-    fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<String>> {
+    fn successor_of<'a>(&'a self, id: &'a str, name: &'a str, claimant: &'a Claim) -> BoxFuture<'a, Option<Successor>> {
         Box::pin(async move {
             if self.has_wanted_task(name, claimant) {
                 return None;
@@ -168,7 +168,9 @@ impl ClusterData for EngineMachine {
                 container_id: id.to_owned(),
                 container_name: name.to_owned(),
             };
-            ask(client.find_successor(request)).await.ok()?.successor
+            let answer = ask(client.find_successor(request)).await.ok()?;
+
+            if answer.is_rolled_back { Some(Successor::EarlierRelease) } else { answer.successor.map(Successor::Task) }
         })
     }
 

@@ -357,18 +357,15 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let container =
             SlotContainer { id: &asked.container_id, name: &asked.container_name, node: &node, slot: asked.slot };
 
-        let successor = self.inner.store.view(|tables| {
+        let answer = self.inner.store.view(|tables| {
             let holders = SlotHolders::of(tables, &service);
-            if holders.is_rolled_back(container.id) {
-                return Some("the earlier release, which \"hoist compose start\" starts".to_owned());
-            }
-
-            holders.successor_of(container).map(|task| match &task.node {
+            let successor = holders.successor_of(container).map(|task| match &task.node {
                 Some(node) => format!("{} on node {}", task.name, node_name(tables, node)),
                 None => "a task that is waiting for a node".to_owned(),
-            })
+            });
+            FindSuccessorResponse { successor, is_rolled_back: holders.is_rolled_back(container.id) }
         });
-        Ok(Response::new(FindSuccessorResponse { successor }))
+        Ok(Response::new(answer))
     }
 
     async fn update_task_status(

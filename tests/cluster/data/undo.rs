@@ -147,9 +147,13 @@ volumes: {data: {}}
 
 /// Returns one machine on which the project runs. The name of its image now stands for a release that never gets healthy.
 fn machine_with_broken_rebuild() -> ShopLab {
+    machine_with_broken_rebuild_of(MIGRATING_YAML)
+}
+
+fn machine_with_broken_rebuild_of(file: &str) -> ShopLab {
     let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
     let check = "healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 10}";
-    let file = MIGRATING_YAML.lines().filter(|line| !line.contains("deploy:")).collect::<Vec<_>>().join("\n");
+    let file = file.lines().filter(|line| !line.contains("deploy:")).collect::<Vec<_>>().join("\n");
     let file = file.replace("    init:", &format!("    {check}\n    x-hoist-backup: {{to: offsite}}\n    init:"));
     shop.shell("m1", "hoist backup target add offsite $PWD/offsite").ok();
     shop.up(&file).ok();
@@ -203,14 +207,25 @@ fn up_says_when_it_cannot_undo_or_leaves_a_service_stopped() {
 
 #[test]
 fn nothing_starts_the_failed_release_of_a_stopped_service_again() {
+    for mount in ["data:/data", "/data"] {
+        let shop = machine_with_broken_rebuild_of(&MIGRATING_YAML.replace("data:/data", mount));
+        shop.m1("compose stop").ok();
+        assert!(shop.m1("up -d").fails(1).contains("stopped as before"));
+        assert_eq!(shop.m1("cp shop-db-1:/data/rows - | tar -xO").ok(), "good\n", "up has waited for the restore");
+
+        assert!(shop.m1("start shop-db-1").fails(1).contains("hoist compose start"), "{mount}");
+        shop.m1("compose restart").ok();
+
+        assert!(wait_until(|| shop.m1("compose exec -T db cat /data/rows").stdout == "good\ngood\n"), "{mount}");
+    }
+}
+
+#[test]
+fn up_says_that_it_makes_no_copy_of_a_volume_from_the_trash() {
     let shop = machine_with_broken_rebuild();
-    shop.m1("compose stop").ok();
-    assert!(shop.m1("up -d").fails(1).contains("stopped as before"));
+    shop.shell("m1", "hoist down -v; hoist volume undelete shop_data").ok();
 
-    assert!(shop.m1("start shop-db-1").fails(1).contains("hoist compose start"));
-    shop.m1("compose restart").ok();
-
-    assert!(wait_until(|| shop.m1("compose exec -T db cat /data/rows").stdout == "good\ngood\n"));
+    assert!(shop.m1("up -d").stderr.contains("undo_data does not copy volume shop_data"));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use hoist_proto::{
 use hoist_toolbox::blocking;
 use hoist_volume::PendingClaim;
 
-use crate::{EngineError, Result, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
+use crate::{EngineError, Result, Successor, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
 
 /// Where other engines keep their volumes, beside the data root.
 const OTHER_ENGINES: [(&str, &str); 2] = [("Docker", "docker/volumes"), ("Podman", "containers/storage/volumes")];
@@ -50,18 +50,26 @@ impl EngineInner {
             return Ok(());
         };
 
-        // Anonymous volumes that no other container has are this one's alone, and a user may want to dump them.
         let written = self.intended_claim(record).await.map(|claim| claim.data).unwrap_or_default();
-        let is_anonymous = written.iter().all(|data| data.kind == DataKind::AnonymousVolume);
-        if written.is_empty() || is_anonymous && self.other_writers(record, &|_| false).is_empty() {
+        if written.is_empty() {
             return Ok(());
         }
 
-        Err(EngineError::Conflict(format!(
-            "container {} was replaced by {successor}, and both would write the data of service {}; \"hoist cp\" reads its \
-             files without starting it",
-            record.name, claimant.owner.service_name
-        )))
+        let (name, service) = (&record.name, &claimant.owner.service_name);
+        let is_anonymous = written.iter().all(|data| data.kind == DataKind::AnonymousVolume);
+        let why = match successor {
+            // Anonymous volumes that no other container has are this one's alone, and a user may want to dump them.
+            Successor::Task(_) if is_anonymous && self.other_writers(record, &|_| false).is_empty() => return Ok(()),
+            Successor::Task(task) => format!(
+                "container {name} was replaced by {task}, and both would write the data of service {service}; \"hoist cp\" \
+                 reads its files without starting it"
+            ),
+            Successor::EarlierRelease => format!(
+                "container {name} has a release of service {service} that was rolled back, and would write its data; \
+                 \"hoist compose start\" starts the earlier release"
+            ),
+        };
+        Err(EngineError::Conflict(why))
     }
 
     pub(crate) async fn check_claimed_data(&self, claimant: Option<Claim>, mounts: Vec<Mount>) -> Result<()> {

@@ -66,7 +66,10 @@ pub(super) fn continue_history(planner: &mut ProjectPlanner<'_>, service: &mut S
     let last = earlier.find(|spec| spec.name == service.spec.name);
 
     let Some(last) = last.filter(|spec| tasks::missing_record(tables, &spec.task).is_none()) else {
-        if let Some(volume) = volumes_of(&service.spec).find(|name| tables.volumes().named(name).is_some()) {
+        // A single machine has no record of a volume that was brought back from the trash.
+        let exists = |name: &&str| tables.volumes().named(name).is_some() || planner.known.volumes.contains_key(*name);
+        let existing = volumes_of(&service.spec).find(exists);
+        if let Some(volume) = existing {
             planner.warn(format!(
                 "service {} has no earlier release to return to, so undo_data does not copy volume {volume} for this start",
                 service.spec.name

@@ -13,7 +13,7 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use super::verdict::rolled_back;
-use crate::placement::{is_blocked_by, is_bound_to_nodes};
+use crate::placement::{checkpoints, is_blocked_by, is_bound_to_nodes};
 use crate::tasks::{
     self, DependencyState, MAX_STARTUP_EXITS, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable,
     release::{self, has_failed, may_be_rolled_back},
@@ -60,6 +60,10 @@ fn service_up(
     if service.spec.lifecycle == ServiceLifecycle::Removed || service.spec.lifecycle == ServiceLifecycle::Stopped {
         let undone =
             rolled_back(tables, service, since).filter(|_| service.spec.lifecycle == ServiceLifecycle::Stopped);
+        if let Some(why) = undone.as_ref().and(checkpoints::why_held(tables, &service.id)) {
+            return OperationProgress::Pending(format!("service {name:?} is {why}"));
+        }
+
         return OperationProgress::Failed(match undone {
             Some(why) => {
                 format!("{why}; it is stopped as before, and \"hoist compose start {name}\" starts that release")

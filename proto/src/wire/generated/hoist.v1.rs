@@ -457,6 +457,9 @@ pub struct FindSuccessorResponse {
     /// The task and its node, for users.
     #[prost(string, optional, tag = "1")]
     pub successor: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the container has a release that was rolled back. No task need have taken its place yet.
+    #[prost(bool, tag = "2")]
+    pub is_rolled_back: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignmentChange {
