@@ -287,7 +287,6 @@ impl DnsDirectory {
 
 #[cfg(test)]
 mod tests {
-    use super::pending::PendingNames;
     use super::*;
     use crate::model::ConnectRequest;
 
