@@ -51,9 +51,7 @@ pub enum Error {
     #[error("no such deleted volume: {0}; \"hoist volume ls --deleted\" lists them")]
     NotDeleted(String),
     /// A deleted volume cannot get its name back.
-    #[error(
-        "volume {0} exists; give the deleted one another name with --as, or remove the present one first, which deletes its files for good"
-    )]
+    #[error("volume {0} exists; add --replace to exchange their files, or give the deleted one another name with --as")]
     NameTaken(String),
     /// A deleted anonymous volume would take the place of its successor.
     #[error("service {service} has had a new volume at {target} since; give the deleted one a name with --as")]

@@ -125,15 +125,20 @@ pub async fn list(State(state): State<ApiState>) -> Result<Json<DeletedVolumeLis
     Ok(Json(DeletedVolumeList { volumes: volumes.into_iter().map(with_node).collect(), warnings }))
 }
 
-/// `POST /hoist/v1/deleted-volumes/{name}/undelete?as=NAME`: returns the name that the volume has now.
+/// `POST /hoist/v1/deleted-volumes/{name}/undelete?as=NAME` or `?replace=1`: returns the name that the volume has now.
 pub async fn undelete(
     State(state): State<ApiState>,
     Path(wanted): Path<String>,
     params: QueryParams,
 ) -> Result<Json<String>, ApiError> {
     let new_name = params.text("as").map(str::to_owned);
+    let may_replace = params.flag("replace");
+    if may_replace && new_name.is_some() {
+        return Err(ApiError::bad_request("as and replace cannot be combined"));
+    }
+
     let Ok(control) = state.control() else {
-        return Ok(Json(undelete_on_worker(&state, wanted, new_name).await?));
+        return Ok(Json(undelete_on_worker(&state, wanted, new_name, may_replace).await?));
     };
 
     let trash = ClusterTrash::read(&state, &control).await?;
@@ -149,7 +154,14 @@ pub async fn undelete(
 
     let name = new_name.clone().unwrap_or_else(|| latest.name.clone());
     let is_anonymous = latest.is_anonymous && new_name.is_none();
-    if let Some(confinement) = control.confinement(latest.project.as_deref().unwrap_or_default())? {
+    let confinement = control.confinement(latest.project.as_deref().unwrap_or_default())?;
+    if may_replace && is_on_any_node(&state, &control, &name).await {
+        // The node checks that both belong to one project.
+        let step = Undelete { id: latest.id.clone(), new_name: None, replaces: true };
+        return Ok(Json(call_node(&state, node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?));
+    }
+
+    if let Some(confinement) = confinement {
         control.confine_volume(&confinement, &mut VolumeSpec { name: name.clone(), ..VolumeSpec::default() }).await?;
     }
     if state.member.is_active() && is_on_any_node(&state, &control, &name).await {
@@ -162,7 +174,7 @@ pub async fn undelete(
 
     // An `up` that follows at once has to know where the data is.
     for (node, volume) in copies.into_iter().rev() {
-        let step = Undelete { id: volume.id, new_name: new_name.clone() };
+        let step = Undelete { id: volume.id, new_name: new_name.clone(), replaces: false };
         call_node(&state, &node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
         if !is_anonymous {
             control.note_undeleted_volume(&name, &node.id).await?;
@@ -190,9 +202,18 @@ async fn is_on_any_node(state: &ApiState, control: &ControlApi, name: &str) -> b
     join_all(nodes.iter().map(has_volume).collect::<Vec<_>>()).await.contains(&true)
 }
 
-async fn undelete_on_worker(state: &ApiState, wanted: String, new_name: Option<String>) -> Result<String, ApiError> {
+async fn undelete_on_worker(
+    state: &ApiState,
+    wanted: String,
+    new_name: Option<String>,
+    may_replace: bool,
+) -> Result<String, ApiError> {
     let deleted = with_volumes(state, |store| Ok(store.deleted())).await?;
     let own_name = deleted.iter().find(|volume| volume.is_named(&wanted)).map(|volume| &volume.name);
+    if may_replace && own_name.is_some_and(|name| state.engine.volumes().inspect(name).is_ok()) {
+        return replace_here(state, wanted).await;
+    }
+
     if let Some(name) = new_name.as_ref().or(own_name) {
         // Refuses a second volume of this name in the cluster.
         state.engine.check_new_volume(name, NewVolume::Filled).await?;
@@ -210,4 +231,8 @@ pub(super) async fn undelete_here(
     let attributes = [("driver".to_owned(), volume.driver)].into();
     state.engine.events().publish("volume", "create", EventActor { id: volume.name.clone(), attributes });
     Ok(volume.name)
+}
+
+pub(super) async fn replace_here(state: &ApiState, wanted: String) -> Result<String, ApiError> {
+    Ok(with_volumes(state, move |store| store.undelete_in_place(&wanted)).await?.name)
 }

@@ -147,12 +147,15 @@ pub struct ForgetArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  hoist volume undelete shop_data\n  hoist volume undelete shop_data --as yesterday"
+    after_help = "Examples:\n  hoist volume undelete shop_data\n  hoist volume undelete shop_data --as yesterday\n  hoist volume undelete shop_data --replace"
 )]
 pub struct UndeleteArgs {
     /// Give it this name instead of its own
     #[arg(long = "as", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub new_name: Option<String>,
+    /// Exchange its files for those of the existing volume, which can be brought back in turn
+    #[arg(long, conflicts_with = "new_name")]
+    pub replace: bool,
     /// Its name, or its id in `hoist volume ls --deleted`
     #[arg(value_name = "DELETED")]
     pub name: String,

@@ -92,6 +92,10 @@ fn a_deployer_undoes_a_restore() {
 
     assert_eq!(ci.hoist("compose exec -T db cat /data/newest").ok(), "later\n");
     assert!(ci.hoist("volume ls").ok().contains("shop_data"), "the volume is still the project's");
+
+    ci.hoist("backup restore shop_data --restart").ok();
+    ci.sh("hoist compose stop; hoist volume undelete shop_data --replace; hoist compose start").ok();
+    assert_eq!(ci.hoist("compose exec -T db cat /data/newest").ok(), "later\n");
 }
 
 #[test]
@@ -109,4 +113,7 @@ fn undelete_does_not_pass_over_a_later_volume_that_the_deployer_cannot_see() {
     team.shell("m1", "hoist compose -p other -f other.yaml up -d; hoist compose -p other -f other.yaml down -v").ok();
 
     ci.is_refused("volume undelete shop_data", "only an admin can bring back");
+
+    team.m1("volume undelete shop_data").ok();
+    ci.is_refused("volume undelete shop_data --replace", "belongs to another project");
 }

@@ -224,3 +224,49 @@ fn a_dump_on_a_service_without_data_gets_a_warning() {
 
     assert!(messages.contains("the dump of service shop_web is never made"), "{messages}");
 }
+
+/// Returns a project whose note `later` a restore has replaced by `good`, and the name of its anonymous volume with a note.
+fn after_restore() -> (TestHost, String) {
+    let host = host_with_project(ALL_KINDS_YAML);
+    write_notes(&host, "good");
+    shell(&host, "hoist backup run shop").ok();
+    write_notes(&host, "later");
+    shell(&host, "hoist backup restore shop_db --restart").ok();
+
+    let name = r#"{{range .Mounts}}{{if eq .Destination "/anonymous"}}{{.Name}}{{end}}{{end}}"#;
+    let anonymous = host.hoist(&["inspect", "-f", name, "shop-db-1"]).ok().trim().to_owned();
+    (host, anonymous)
+}
+
+#[test]
+fn undelete_with_replace_undoes_a_restore_and_then_itself() {
+    let (host, anonymous) = after_restore();
+    let exchange = format!("for name in shop_data {anonymous}; do hoist volume undelete $name --replace; done");
+    assert!(shell(&host, &exchange).fails(1).contains("in use"));
+
+    shell(&host, &format!("hoist compose stop db; {exchange}")).ok();
+    assert_eq!(notes(&host), "later\ngood\nlater\n");
+
+    shell(&host, &format!("hoist compose stop db; {exchange}")).ok();
+    assert_eq!(notes(&host), "good\ngood\ngood\n");
+}
+
+#[test]
+fn an_anonymous_volume_that_a_restore_has_replaced_returns_to_its_service() {
+    let (host, anonymous) = after_restore();
+
+    shell(&host, &format!("hoist down; hoist volume rm {anonymous}; hoist volume undelete {anonymous}")).ok();
+
+    assert_eq!(notes(&host), "good\ngood\nlater\n");
+}
+
+#[test]
+fn a_restore_warns_if_it_takes_one_service_from_an_earlier_run_than_another() {
+    let host = host_with_project(&ALL_KINDS_YAML.replace(", x-hoist-backup: false", ""));
+    shell(&host, "seq 10000 >files/large; hoist compose exec -T scratch touch /tmp/note; hoist backup run shop").ok();
+    shell(&host, "rm files/large; hoist backup run shop").ok();
+
+    let said = shell(&host, "hoist backup restore shop --restart 2>&1").ok();
+
+    assert!(said.contains("so they may not match"), "{said}");
+}

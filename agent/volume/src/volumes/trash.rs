@@ -13,6 +13,7 @@ use hoist_proto::{
     spec::{Claim, DataKind, DeletedVolume, DeletionCause, VolumeSpec},
 };
 use hoist_toolbox::{CleanUp, json};
+use rustix::fs::{CWD, RenameFlags};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -108,7 +109,8 @@ impl VolumeStore {
         let place = trash.join(format!("{}-{name:.200}", SystemClock.now().as_millisecond()));
         fs_err::rename(dir, &place)?;
 
-        let mut claims = if cause == DeletionCause::Down { self.claims_on(&[name.to_owned()]) } else { Vec::new() };
+        let keeps_claims = cause == DeletionCause::Down || read_record(&place).is_some_and(|volume| volume.anonymous);
+        let mut claims = if keeps_claims { self.claims_on(&[name.to_owned()]) } else { Vec::new() };
         claims.retain(|claim| claim.all_data().any(|data| data.kind == DataKind::AnonymousVolume));
         let note = serde_json::to_vec(&DeletionNote { name: name.to_owned(), cause, claims });
         if let Err(error) = note
@@ -181,8 +183,7 @@ impl VolumeStore {
     /// [`Error::NotDeleted`], [`Error::NameTaken`] and [`Error::Superseded`].
     pub fn undelete(&self, wanted: &str, new_name: Option<&str>) -> Result<Volume, Error> {
         let mut entries = self.entries();
-        let found = self.trash().into_iter().rfind(|entry| entry.id == wanted || entry.note.name == wanted);
-        let TrashEntry { dir, note, .. } = found.ok_or_else(|| Error::NotDeleted(wanted.to_owned()))?;
+        let TrashEntry { dir, note, .. } = self.latest_deleted(wanted)?;
         let name = valid_name(new_name.unwrap_or(&note.name))?;
         if entries.contains_key(name) {
             return Err(Error::NameTaken(name.to_owned()));
@@ -214,6 +215,45 @@ impl VolumeStore {
             self.add_to_claim(claim);
         }
         Ok(volume)
+    }
+
+    /// Exchanges the files of the latest deleted volume with this name or id for those of the volume that has its name now.
+    /// The volume keeps its containers, and the files that it had are in the trash afterwards.
+    ///
+    /// # Errors
+    /// [`Error::NotDeleted`], [`Error::InUse`], and [`Error::Invalid`] if there is no such volume to take the files.
+    pub fn undelete_in_place(&self, wanted: &str) -> Result<Volume, Error> {
+        let entries = self.entries();
+        let deleted = self.latest_deleted(wanted)?;
+        let name = &deleted.note.name;
+        let refusal = |why: &str| Error::Invalid(format!("cannot replace volume {name}: {why}; use --as instead"));
+
+        let present = entries.get(name).ok_or_else(|| refusal("it is on another node than the deleted one"))?;
+        let project_of = |volume: &Volume| volume.labels.get(hoist_proto::label::PROJECT).cloned();
+        if read_record(&deleted.dir).is_some_and(|earlier| project_of(&earlier) != project_of(&present.volume)) {
+            return Err(refusal("the deleted one belongs to another project"));
+        }
+        if !present.volume.options.is_empty() {
+            return Err(refusal("its driver_opts keep its files elsewhere"));
+        }
+        present.check_unmounted()?;
+        self.check_not_sealed(name)?;
+
+        let files = deleted.dir.join(VOLUME_DATA_DIR);
+        rustix::fs::renameat_with(CWD, &files, CWD, &present.volume.mountpoint, RenameFlags::EXCHANGE)
+            .map_err(std::io::Error::from)?;
+        fs_err::File::open(self.inner.root.join(name))?.sync_all()?;
+        tracing::info!(volume = name, "put the files of a deleted volume in the place of the present ones");
+
+        // These files get a day of their own.
+        self.inner.trash_sizes.lock().unwrap_or_else(PoisonError::into_inner).remove(&deleted.id);
+        self.move_to_trash(&deleted.dir, name, DeletionCause::Replaced)?;
+        Ok(present.volume.clone())
+    }
+
+    fn latest_deleted(&self, wanted: &str) -> Result<TrashEntry, Error> {
+        let found = self.trash().into_iter().rfind(|entry| entry.id == wanted || entry.note.name == wanted);
+        found.ok_or_else(|| Error::NotDeleted(wanted.to_owned()))
     }
 
     fn check_not_superseded(&self, deleted: &Claim) -> Result<(), Error> {

@@ -52,7 +52,8 @@ pub async fn list(cx: &Context, args: LsArgs) -> CommandResult {
 #[hoist_toolbox::boxed(local)]
 pub async fn undelete(cx: &Context, args: UndeleteArgs) -> CommandResult {
     let request = cx.client.post(format!("{DELETED_VOLUMES_PATH}/{}/undelete", path_segment(&args.name)));
-    let name: String = request.query_opt("as", args.new_name).read().await?;
+    let request = request.query_opt("as", args.new_name).query_opt("replace", args.replace.then_some("1"));
+    let name: String = request.read().await?;
     cx.printer.line(name)?;
     Ok(Exit::OK)
 }

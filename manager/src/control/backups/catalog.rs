@@ -150,6 +150,7 @@ impl Catalog {
         candidates.keep_one_origin(subject)?;
 
         let mut choice = Choice::default();
+        let mut passed_over = BTreeSet::new();
         let by_name = candidates.grouped_by(BackupPart::name);
         for series in candidates.grouped_by(BackupPart::series).values() {
             let Some((chosen, newest)) = best(series).zip(series.last()) else { continue };
@@ -167,10 +168,12 @@ impl Catalog {
                     newest.part().series(),
                     newest.flaw()
                 ));
+                passed_over.insert(chosen.part().series());
             }
             choice.take(chosen);
         }
 
+        choice.warnings.extend(mismatch(&choice.entries, &passed_over));
         choice.warnings.extend(self.newer_of_other_origin(&choice.entries));
         Ok(choice)
     }
@@ -252,4 +255,22 @@ impl Choice {
         }
         self.entries.push(entry.clone());
     }
+}
+
+/// Says that some data comes from an earlier run than the rest, because the newest backups of these series were passed over.
+fn mismatch(chosen: &[CatalogEntry], passed_over: &BTreeSet<String>) -> Option<String> {
+    let (earlier, latest): (Vec<_>, Vec<_>) =
+        chosen.iter().partition(|entry| passed_over.contains(&entry.part().series()));
+    let old = earlier.into_iter().min_by_key(|entry| entry.set().moment)?;
+    let new = latest.into_iter().max_by_key(|entry| entry.set().moment)?;
+
+    (old.set().moment < new.set().moment).then(|| {
+        format!(
+            "{} is as of {:.0} and {} as of {:.0}, so they may not match; to take all from one time, add --at",
+            old.part().series(),
+            old.set().moment,
+            new.part().series(),
+            new.set().moment
+        )
+    })
 }
