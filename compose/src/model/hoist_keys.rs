@@ -232,7 +232,7 @@ pub fn scaling(value: &Value) -> Result<Scaling, KeyError> {
     let min = settings.read("min", "at least 1, or 0 together with idle", bounded)?.unwrap_or(1).max(1);
     let (cpu, requests) = (settings.count("cpu", 10_000)?, settings.count("requests", 1_000_000)?);
     let Some(max) = settings.count("max", MAX_AUTOSCALED_REPLICAS)?.filter(|_| cpu.or(requests).is_some()) else {
-        return Err(settings.error("expected idle, or max with cpu or requests, as in {min: 1, max: 8, cpu: 70}"));
+        return Err(settings.error("expected idle alone, or max with cpu or requests, as in {min: 1, max: 8, cpu: 70}"));
     };
     if max < min {
         return Err(settings.error_at("max", format!("{max} is less than min, {min}")));

@@ -123,6 +123,17 @@ fn a_restore_says_how_to_go_on_without_an_excluded_volume() {
 }
 
 #[test]
+fn a_restore_on_another_node_and_the_timeline_tell_of_the_outdated_copy() {
+    let shop = backed_up("'data:/data'");
+
+    let said = restore_on_w2(&shop);
+    assert!(said.contains("node w1 still has the outdated data"), "{said}");
+
+    shop.lab(&["start", "w1"]).ok();
+    shop.wait_for("m1", "timeline --kind deletion", "was renamed to shop_data-replaced-");
+}
+
+#[test]
 fn a_replaced_copy_is_set_aside_also_if_its_node_returns_last() {
     let shop = backed_up("'data:/data'");
     shop.m1("swarm snapshot save --quiet snapshot >key").ok();

@@ -21,7 +21,7 @@ use hoist_toolbox::{AtomicWrite, CleanUp, json};
 
 use super::{
     ANONYMOUS_LABEL, StagingDirectory, VOLUME_DATA_DIR, VOLUME_RECORD_FILE, VolumeEntry, VolumeStore, deletion::erase,
-    import::check_fillable, new_volume, valid_name, write,
+    import::check_fillable, new_volume, timeline::deletion_entry, valid_name, write,
 };
 use crate::{COPY_FINGERPRINT_LABEL, CopyProgress, Error, TreeSender, model::VolumeRecord, receive_tree};
 
@@ -276,6 +276,9 @@ impl VolumeStore {
         entry.check_unmounted()?;
         let place = self.inner.root.join(valid_name(new_name)?);
         fs_err::rename(self.inner.root.join(name), &place)?;
+        deletion_entry(name, Some(&entry.volume), &format!("was renamed to {new_name}"))
+            .because("a copy on another node has replaced it, and may lack the latest writes to this one")
+            .record();
         entries.remove(name);
 
         let mut volume = new_volume(new_name.to_owned(), VolumeSpec::default());

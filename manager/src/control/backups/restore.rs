@@ -114,7 +114,8 @@ impl<N: BackupNodes> JobRun<'_, N> {
 
             if failures.is_empty() {
                 let parts = by_node.values().flatten();
-                job.warnings.extend(parts.flat_map(|part| volumes_elsewhere(tx, part)).collect::<BTreeSet<_>>());
+                let warnings = parts.flat_map(|part| [volumes_elsewhere(tx, part), outdated_copies(tx, part)].concat());
+                job.warnings.extend(warnings.collect::<BTreeSet<_>>());
             }
             if let BackupWork::Restore { omission, .. } = &job.work {
                 failures.extend(omission.clone());
@@ -223,6 +224,20 @@ fn record(
     }
 
     installed.claims.iter().try_for_each(|claim| claims::record::note_restored(tx, node, claim.clone()))
+}
+
+/// Names the nodes that do not know yet that their copy is outdated. Without managers, a node starts what it ran before.
+fn outdated_copies(tables: &Tables, restored: &RestoredPart) -> Vec<String> {
+    let Some(volume) = tables.volumes().named(&restored.destination.source) else { return Vec::new() };
+    let nodes = volume.replaced_on.iter().filter_map(|node| tables.nodes().get(node));
+
+    let warning = |node: &str| {
+        format!(
+            "node {node} still has the outdated data, and would write to it if it ran without reaching the managers; \
+             start it only while they run"
+        )
+    };
+    nodes.map(|node| warning(node.display_name())).collect()
 }
 
 fn describe(parts: &[&RestoredPart], installed: &InstalledData, has_several: bool) -> String {
