@@ -158,7 +158,11 @@ pub async fn undelete(
     if may_replace && is_on_any_node(&state, &control, &name).await {
         // The node checks that both belong to one project.
         let step = Undelete { id: latest.id.clone(), new_name: None, replaces: true };
-        return Ok(Json(call_node(&state, node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?));
+        call_node(&state, node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
+        if is_anonymous {
+            let _ = tokio::time::timeout(CLAIM_TIMEOUT, control.wait_for_claim(&name)).await;
+        }
+        return Ok(Json(name));
     }
 
     if let Some(confinement) = confinement {

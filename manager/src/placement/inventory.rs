@@ -268,7 +268,12 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     let specs = tables.jobs().iter().map(|job| &*job.spec).chain(schedules.map(|cron| &cron.spec.request.spec));
     in_use.images.extend(specs.filter_map(|spec| Some(spec.code.as_ref()?.image.as_ref()?.id.clone())));
 
-    // On a standalone machine, `image prune` removes what Docker's would.
+    // A service that names its image by id, as after a rollback, could not start again without it: the name may have moved on.
+    let existing = tables.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
+    let of_projects = existing.filter(|service| service.spec.compose.is_some());
+    in_use.images.extend(of_projects.filter_map(|service| Some(service.spec.task.image.as_ref()?.id.clone())));
+
+    // Otherwise, `image prune` removes on a standalone machine what Docker's would.
     in_use.images.extend(revisions().filter(|_| is_cluster(tables)).map(|spec| spec.task.image_key().to_owned()));
     let definitions =
         tables.services().iter().flat_map(|service| service.previous.as_deref().into_iter().chain([&service.spec]));

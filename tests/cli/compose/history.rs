@@ -111,3 +111,31 @@ volumes: {data: }",
     edit("3");
     assert_eq!(read(), "333old", "the files are live again");
 }
+
+#[test]
+fn prune_keeps_the_images_to_which_a_project_was_rolled_back() {
+    let host = project(
+        "services:
+  migrate: {image: migrate, pull_policy: never, command: env}
+  web:
+    image: web
+    pull_policy: never
+    init: true
+    command: sleep 1000
+    depends_on: {migrate: {condition: service_completed_successfully}}",
+    );
+    for release in ["good", "bad"] {
+        for image in ["migrate", "web"] {
+            host.write("app/Dockerfile", &format!("FROM busybox\nENV RELEASE={release} PART={image}\n"));
+            run(&host, &format!("build -q -t {image} app"));
+        }
+        run(&host, "up -d");
+    }
+    run(&host, "compose rollback 1");
+
+    for command in ["system prune -f", "compose stop", "system prune -f", "compose start"] {
+        run(&host, command);
+    }
+
+    assert_eq!(variable(&host, "compose exec -T web env", "RELEASE"), "good");
+}

@@ -253,11 +253,13 @@ fn undelete_with_replace_undoes_a_restore_and_then_itself() {
 
 #[test]
 fn an_anonymous_volume_that_a_restore_has_replaced_returns_to_its_service() {
-    let (host, anonymous) = after_restore();
+    for undo in ["hoist volume rm $name; hoist volume undelete $name", "hoist volume undelete $name --replace"] {
+        let (host, anonymous) = after_restore();
 
-    shell(&host, &format!("hoist down; hoist volume rm {anonymous}; hoist volume undelete {anonymous}")).ok();
+        shell(&host, &format!("name={anonymous}; hoist down; {undo}")).ok();
 
-    assert_eq!(notes(&host), "good\ngood\nlater\n");
+        assert_eq!(notes(&host), "good\ngood\nlater\n", "{undo}");
+    }
 }
 
 #[test]

@@ -239,6 +239,11 @@ impl VolumeStore {
         present.check_unmounted()?;
         self.check_not_sealed(name)?;
 
+        // After `down`, an anonymous volume has to be given back to its service as well.
+        let is_claimed = !self.claims_on(std::slice::from_ref(name)).is_empty();
+        let claims = if is_claimed { &[] } else { deleted.note.claims.as_slice() };
+        claims.iter().try_for_each(|claim| self.check_not_superseded(claim))?;
+
         let files = deleted.dir.join(VOLUME_DATA_DIR);
         rustix::fs::renameat_with(CWD, &files, CWD, &present.volume.mountpoint, RenameFlags::EXCHANGE)
             .map_err(std::io::Error::from)?;
@@ -248,7 +253,11 @@ impl VolumeStore {
         // These files get a day of their own.
         self.inner.trash_sizes.lock().unwrap_or_else(PoisonError::into_inner).remove(&deleted.id);
         self.move_to_trash(&deleted.dir, name, DeletionCause::Replaced)?;
-        Ok(present.volume.clone())
+        let volume = present.volume.clone();
+        drop(entries);
+
+        claims.iter().for_each(|claim| self.add_to_claim(claim));
+        Ok(volume)
     }
 
     fn latest_deleted(&self, wanted: &str) -> Result<TrashEntry, Error> {
