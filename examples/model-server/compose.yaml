@@ -12,6 +12,7 @@ services:
     command: python3 /serve.py
     volumes: ["./serve.py:/serve.py:ro"]
     init: true
+    restart: unless-stopped
     gpus: [{ count: 1 }]
     # Requests are held until this passes. llama.cpp, for one, opens its port before it has loaded its model.
     healthcheck:

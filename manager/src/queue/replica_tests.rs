@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use hoist_proto::spec::{AccountSpec, JobSpec, NodeState, PartitionSpec, QueueSpec, TaskState};
+use hoist_proto::spec::{AccountSpec, JobSpec, NodeState, PartitionSpec, QueueSpec, Task, TaskState, TaskStatus};
 use hoist_scheduler::holds_devices;
 
 use super::tests::{JobQueueFixture, caller, job};
@@ -73,6 +73,41 @@ async fn a_waiting_job_does_not_get_the_reservation_of_a_service_that_is_updated
 
         lab.up(&file("two", 0)).await;
         assert_eq!(lab.open(), ["1 waiting running"], "{reserved}");
+    }
+}
+
+#[tokio::test]
+async fn a_replica_keeps_its_device_for_the_rollback_of_a_release_that_fails() {
+    for end in [TaskState::Failed, TaskState::Rejected] {
+        let lab = JobQueueFixture::new(1, 1).await;
+        let file = |image: &str| {
+            let queued = "gpus: [{count: 1}], x-hoist-queue: {}, x-hoist-route: 'llm.test:80'";
+            format!("services: {{llm: {{image: {image}, {queued}}}}}")
+        };
+        lab.up(&file("good")).await;
+        lab.submit("ann", job("waiting", 1)).await;
+
+        // The queue gets a turn after every step of the update and of its rollback.
+        lab.world.up(&file("bad")).await;
+        for _ in 0..30 {
+            let now = lab.world.store.clock().now();
+            let is_failing = |task: &Task| task.spec.container.image == "bad" && task.status.state == TaskState::Ready;
+            let report = |task: &Task| match is_failing(task) {
+                true => Some(TaskStatus { state: end, ..exited(task, 1, now) }),
+                false => next_successful_status(task, now),
+            };
+
+            lab.world.agent(report).await;
+            lab.pass().await;
+            crate::orchestrator::pass_over_all(&lab.world.store).await.unwrap();
+            lab.pass().await;
+            lab.world.settle().await;
+            lab.world.clock.advance(Duration::from_secs(1));
+        }
+
+        assert_eq!(lab.control.service("demo_llm").unwrap().spec.task.container.image, "good", "{end}");
+        assert_eq!(lab.open(), ["1 demo_llm.1 running", "2 waiting pending"], "{end}");
+        assert_eq!(lab.serving(), 1, "{end}");
     }
 }
 

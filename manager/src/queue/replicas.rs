@@ -18,7 +18,7 @@ use hoist_store::{StoreError, Tables, Tx};
 use crate::{
     device_use::DeviceUsageTracker,
     jobs::{AttemptOutcome, close, close_with_usage, count, owners::StartPermit, replicas, start_pause},
-    tasks::{RestartVerdict, is_lost, verdict},
+    tasks::{RestartVerdict, is_lost, release::awaits_rollback, verdict},
 };
 
 /// Brings the jobs of all replicas in line with their tasks.
@@ -117,6 +117,7 @@ fn expects_task(tables: &Tables, replica: &ReplicaSlot) -> bool {
     let Some(service) = tables.services().get(&replica.service) else { return false };
     let is_replaced = |task: &Task| match task.status.state {
         TaskState::New => true,
+        state if state.is_final() && awaits_rollback(service, task) => true,
         // Its successor should try another node.
         TaskState::Rejected => false,
         state => state.is_final() && verdict(service, task) != RestartVerdict::Leave,

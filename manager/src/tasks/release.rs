@@ -33,6 +33,12 @@ pub(crate) fn may_be_rolled_back(service: &Service) -> bool {
         && update_config(service).failure_action == FailureAction::Rollback
 }
 
+/// Whether a rollback may yet replace this task, or has begun and is about to.
+pub(crate) fn awaits_rollback(service: &Service, task: &Task) -> bool {
+    let has_begun = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted);
+    may_be_rolled_back(service) || has_begun && task.spec_hash != service.spec_hash
+}
+
 pub(crate) fn is_rolled_back(service: &Service) -> bool {
     let state = service.update.as_ref().map(|update| update.state);
     matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted))
