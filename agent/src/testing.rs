@@ -34,6 +34,7 @@ pub(crate) fn task() -> Task {
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     }
 }

@@ -152,6 +152,14 @@ impl EngineMachine {
             return Ok(None);
         }
         let images = self.inner.engine.images().clone();
+        if let Some(deployed) = task.deployed_image.as_deref() {
+            if let Ok(image) = images.get(deployed).await {
+                let has_name = images.get(&container.image).await.is_ok_and(|named| named.id == image.id);
+                return Ok((!has_name).then(|| image.id.to_string()));
+            }
+            tracing::warn!(task = task.name, deployed, "the deployed image was deleted; using {}", container.image);
+        }
+
         let there = if container.platform.is_none() { images.get(&container.image).await.ok() } else { None };
         let id = task.spec.image.as_ref().filter(|_| container.platform.is_none());
         let id: Option<ImageId> = id.and_then(|image| image.id.parse().ok());

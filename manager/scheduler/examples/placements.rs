@@ -86,6 +86,7 @@ fn task(service: &ServiceId, spread: bool) -> Task {
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     }
 }

@@ -66,6 +66,7 @@ fn task(service: &ServiceId) -> Task {
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     }
 }

@@ -239,6 +239,7 @@ fn gone(id: &TaskId) -> assignment_change::Item {
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     })
 }

@@ -12,9 +12,9 @@ use super::{ReconcileStep, decide::ReconcileContext, slot::ServiceSlot, update::
 use crate::{
     networks::is_cluster,
     tasks::{
-        RestartVerdict, container_name, give_interim_name, is_exclusive, is_lost, is_moved, is_on_one_machine,
-        may_be_running, new_task, rejection_pause, release, restarts, revision::revision_of, saturating_add_time,
-        verdict,
+        RestartVerdict, container_name, deployed_image, give_interim_name, is_exclusive, is_lost, is_moved,
+        is_on_one_machine, may_be_running, new_task, rejection_pause, release, restarts, revision::revision_of,
+        saturating_add_time, verdict,
     },
 };
 
@@ -39,6 +39,7 @@ pub(super) fn successor(context: &mut ReconcileContext<'_>, service: &Service, s
         (task.spec, task.spec_hash) = (last.spec.clone(), last.spec_hash.clone());
     }
     task.revision = revision_of(tables, &task);
+    task.deployed_image = deployed_image::for_successor(tables, service, &task, last.map(AsRef::as_ref));
 
     let has_predecessor = slot.tasks.iter().any(|other| may_be_running(tables, other) && !is_lost(tables, other));
     let is_beside_old_release = slot.live(tables, service).count() > 1;

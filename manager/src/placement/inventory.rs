@@ -271,7 +271,12 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     // A service that names its image by id, as after a rollback, could not start again without it: the name may have moved on.
     let existing = tables.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
     let of_projects = existing.filter(|service| service.spec.compose.is_some());
-    in_use.images.extend(of_projects.filter_map(|service| Some(service.spec.task.image.as_ref()?.id.clone())));
+    for service in of_projects {
+        in_use.images.extend(service.spec.task.image.as_ref().map(|image| image.id.clone()));
+
+        let kept = if needs_resources(tables, service) { &mut in_use.images } else { &mut in_use.images_of_stopped };
+        kept.extend(crate::tasks::deployed_image::of_service(tables, service).map(str::to_owned));
+    }
 
     // Otherwise, `image prune` removes on a standalone machine what Docker's would.
     in_use.images.extend(revisions().filter(|_| is_cluster(tables)).map(|spec| spec.task.image_key().to_owned()));

@@ -10,7 +10,7 @@ use hoist_proto::spec::{
 };
 use hoist_store::Tables;
 
-use super::{is_exclusive, release};
+use super::{deployed_image, is_exclusive, newest_by_slot, release};
 use crate::{claims, hash::spec_hash, networks::is_cluster};
 
 /// How long a container has to run at least before an update that nobody watches counts as successful.
@@ -103,10 +103,11 @@ pub(crate) fn is_changing_image(service: &Service) -> bool {
 pub(crate) fn distinguish_release(tables: &Tables, service: &ServiceId, spec: &mut ServiceSpec, image_id: &str) {
     let has_other_image = |task: &Task| {
         let pinned = task.spec.image.as_ref().map(|image| image.id.as_str());
-        pinned.or(task.status.image_id.as_ref().map(|id| id.as_str())).is_some_and(|id| id != image_id)
+        pinned.or(deployed_image::image_of(task)).is_some_and(|id| id != image_id)
     };
-    let wanted = tables.tasks_of(service).filter(|task| task.desired <= TaskState::Running);
-    let taken: Vec<_> = wanted.filter(|task| has_other_image(task)).map(|task| &task.spec_hash).collect();
+    let wanted = tables.tasks_of(service).filter(|task| task.desired <= TaskState::Running).map(AsRef::as_ref);
+    let continued = wanted.chain(newest_by_slot(tables, service).into_values());
+    let taken: Vec<_> = continued.filter(|task| has_other_image(task)).map(|task| &task.spec_hash).collect();
 
     while taken.iter().any(|hash| **hash == spec_hash(spec)) {
         spec.task.force_update += 1;

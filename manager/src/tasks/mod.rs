@@ -7,6 +7,7 @@
 mod adopt;
 mod definition;
 mod dependency;
+pub(crate) mod deployed_image;
 mod holders;
 mod interrupt;
 mod lost;

@@ -95,6 +95,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     }
 }

@@ -114,6 +114,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         is_recovered,
         has_interim_name,
         adopted,
+        deployed_image,
         revision,
     } = task;
     Arc::ptr_eq(spec, &before.spec)
@@ -140,6 +141,7 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *is_recovered == before.is_recovered
         && *has_interim_name == before.has_interim_name
         && *adopted == before.adopted
+        && *deployed_image == before.deployed_image
         && *revision == before.revision
 }
 

@@ -85,6 +85,10 @@ pub struct Task {
     /// renamed it, or it was not to be recreated. Written by managers only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted: Option<String>,
+    /// The id of the image with which its release was deployed, if the definition has only a name. As long as the node has
+    /// that image, a new container gets it, even if the name has moved on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployed_image: Option<Text>,
     /// The revision of its project for which the task was created. It is not a part of the definition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<Box<super::RevisionStamp>>,

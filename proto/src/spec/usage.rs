@@ -14,6 +14,9 @@ pub struct ResourcesInUse {
     pub volumes: BTreeMap<String, String>,
     /// Ids or names of images, including those that a rollback needs.
     pub images: BTreeSet<String>,
+    /// The ids of the images with which stopped services would start again. Only `prune --all` removes them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub images_of_stopped: BTreeSet<String>,
     /// The names of all services that are not jobs of the queue.
     pub services: BTreeSet<String>,
     /// All services that exist, also those without containers.

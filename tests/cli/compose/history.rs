@@ -139,3 +139,62 @@ fn prune_keeps_the_images_to_which_a_project_was_rolled_back() {
 
     assert_eq!(variable(&host, "compose exec -T web env", "RELEASE"), "good");
 }
+
+/// Returns a project that runs the release `deployed`, while its image's name refers to the build `undeployed`.
+fn project_with_undeployed_build(keys: &str) -> TestHost {
+    let host = project(&format!("services: {{web: {{image: web, pull_policy: never, init: true, {keys}}}}}"));
+    for release in ["deployed", "undeployed"] {
+        host.write("app/Dockerfile", &format!("FROM busybox\nENV RELEASE={release}\n"));
+        run(&host, "build -q -t web app");
+        if release == "deployed" {
+            run(&host, "up -d");
+        }
+    }
+    host
+}
+
+#[test]
+fn a_pruned_container_returns_with_the_deployed_image_until_the_next_up() {
+    let host = project_with_undeployed_build("command: sleep 1000");
+    let release = || variable(&host, "compose exec -T web env", "RELEASE");
+
+    for _ in 0..2 {
+        for command in ["compose stop", "system prune -f", "compose start"] {
+            run(&host, command);
+        }
+        assert_eq!(release(), "deployed");
+    }
+
+    for command in ["compose stop", "system prune -f", "up -d"] {
+        run(&host, command);
+    }
+    assert_eq!(release(), "undeployed");
+}
+
+#[test]
+fn containers_that_up_creates_without_recreating_others_get_the_new_image() {
+    let host = project_with_undeployed_build("command: sleep 1000");
+    let release = |index: u32| variable(&host, &format!("exec p-web-{index} env"), "RELEASE");
+
+    run(&host, "up -d --no-recreate --scale web=2");
+    assert_eq!([release(1), release(2)], ["deployed", "undeployed"]);
+
+    for command in ["stop p-web-1", "rm p-web-1", "up -d --no-recreate --scale web=2"] {
+        run(&host, command);
+    }
+    for id in run(&host, "compose ps -q").lines() {
+        assert_eq!(variable(&host, &format!("exec {id} env"), "RELEASE"), "undeployed");
+    }
+}
+
+#[test]
+fn pruning_all_images_frees_those_of_a_stopped_project() {
+    let host = project_with_undeployed_build("command: sleep 1000");
+    let deployed = run(&host, "inspect -f {{.Image}} p-web-1");
+
+    for command in ["compose stop", "system prune -af"] {
+        run(&host, command);
+    }
+
+    host.hoist(&["image", "inspect", deployed.trim()]).fails(1);
+}

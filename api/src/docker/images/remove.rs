@@ -59,12 +59,13 @@ pub async fn prune(
     params: QueryParams,
 ) -> Result<Json<dto::ImagePruneResponse>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "label", "label!", "until"])?;
+    let all = filters.flag("dangling")? == Some(false);
     let options = PruneOptions {
-        all: filters.flag("dangling")? == Some(false),
+        all,
         label: filters.get("label").to_vec(),
         label_not: filters.get("label!").to_vec(),
         until: filters.until(state.now())?,
-        used_by: [state.engine.images_in_use(), needed_by_services(&state).await].concat(),
+        used_by: [state.engine.images_in_use(), needed_by_services(&state, all).await].concat(),
     };
     let report = state.engine.images().prune(options).await?;
     let removed = tell(&state, report.removed);
@@ -77,9 +78,14 @@ pub async fn prune(
 }
 
 /// Returns the images that services and jobs need, now or for a rollback, as if stopped containers used them.
-async fn needed_by_services(state: &ApiState) -> Vec<ContainerUse> {
+async fn needed_by_services(state: &ApiState, prunes_all: bool) -> Vec<ContainerUse> {
+    let mut in_use = state.resources_in_use().await.unwrap_or_default();
+    if !prunes_all {
+        in_use.images.append(&mut in_use.images_of_stopped);
+    }
+
     let mut uses = Vec::new();
-    for image_name in state.resources_in_use().await.unwrap_or_default().images {
+    for image_name in in_use.images {
         if let Ok(image) = state.engine.images().get(&image_name).await {
             uses.push(ContainerUse { container: String::new(), image: image.id, image_name, running: false });
         }

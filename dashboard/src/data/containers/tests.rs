@@ -34,6 +34,7 @@ fn task(service: &ServiceId, second: i64, desired: TaskState) -> Task {
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     hash::spec_hash,
-    tasks::{is_on_one_machine, release},
+    tasks::{deployed_image, is_on_one_machine, release},
 };
 
 /// Which of a service's containers stay, and why the others are recreated.
@@ -62,21 +62,30 @@ pub(super) fn without_recreating(
     spec: &mut ServiceSpec,
     tasks: &BTreeMap<u32, &Task>,
 ) -> Replacement {
-    let all = Replacement { kept: tasks.keys().copied().collect(), cause: None };
-    let is_changed = spec_hash(spec) != there.spec_hash;
-    if tasks.values().all(|task| planner.known.lacks_container_of(task)) {
-        return if is_changed { Replacement { kept: BTreeSet::new(), cause: None } } else { all };
-    }
-
     // With `undo_data`, a new release must not write to the data before that has been saved. After a rollback, the
     // file may still describe the release that has failed.
-    let can_mix = is_on_one_machine(planner.tables, spec)
+    let takes_new_release = is_on_one_machine(planner.tables, spec)
         && !release::is_rolled_back(there)
-        && tasks.values().all(|task| planner.known.container_of(task).is_some())
         && !spec.follow.as_ref().is_some_and(|policy| policy.undoes_data);
+
+    // As with Compose, a container that has to be created anyway gets the image that has the name now.
+    let named = planner.known.images.get(&spec.task.container.image).filter(|_| takes_new_release);
+    let gets_new_image = |task: &Task| {
+        planner.known.lacks_container_of(task)
+            && named.zip(deployed_image::image_of(task)).is_some_and(|(named, deployed)| named != deployed)
+    };
+    let kept = tasks.iter().filter(|(_, task)| !gets_new_image(task)).map(|(slot, _)| *slot).collect();
+    let existing = Replacement { kept, cause: None };
+
+    let is_changed = spec_hash(spec) != there.spec_hash;
+    if tasks.values().all(|task| planner.known.lacks_container_of(task)) {
+        return if is_changed { Replacement { kept: BTreeSet::new(), cause: None } } else { existing };
+    }
+
+    let can_mix = takes_new_release && tasks.values().all(|task| planner.known.container_of(task).is_some());
     let grows = slots(spec.mode) > slots(there.spec.mode);
     if can_mix && (grows || is_stand_in(&there.spec)) {
-        return all;
+        return existing;
     }
 
     if grows && is_changed {
@@ -86,7 +95,7 @@ pub(super) fn without_recreating(
         ));
     }
     keep_definition(spec, &there.spec);
-    all
+    existing
 }
 
 /// Whether new containers get empty anonymous volumes. A dependency keeps its data unless it is redefined, or has a new
@@ -174,12 +183,8 @@ fn recreate_cause(
     }
     let image = planner.known.images.get(&spec.task.container.image)?;
     let is_pinned_here = spec.task.image.is_some() && is_on_one_machine(planner.tables, spec);
-    let mut ids = tasks.values().filter_map(|task| match (&task.status.image_id, &task.spec.image) {
-        (Some(id), _) => Some(id.as_str()),
-        // A task that has no container yet would still start with the image of its own release.
-        (None, Some(pinned)) => Some(pinned.id.as_str()),
-        (None, None) => is_pinned_here.then_some("its name"),
-    });
+    let mut ids =
+        tasks.values().filter_map(|task| deployed_image::image_of(task).or(is_pinned_here.then_some("its name")));
 
     let other = ids.find(|id| id != image)?;
     spec.task.force_update += 1;

@@ -56,6 +56,7 @@ pub(crate) fn task(service: &Service) -> Task {
         is_recovered: false,
         has_interim_name: false,
         adopted: None,
+        deployed_image: None,
         revision: None,
     }
 }
