@@ -35,7 +35,8 @@ async fn find(
     State(images): State<ImageStore>,
     Query(asked): Query<ImageLookupQuery>,
 ) -> Result<Json<ImageLookupResponse>, ApiError> {
-    Ok(Json(ImageLookupResponse { id: images.get(&asked.name).await?.id.to_string() }))
+    let image = images.get(&asked.name).await?;
+    Ok(Json(ImageLookupResponse { id: image.id.to_string(), age: image.time_since_tagged() }))
 }
 
 async fn serve(

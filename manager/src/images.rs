@@ -29,6 +29,14 @@ pub struct RequiredImage<'a> {
     pub credentials: Option<&'a str>,
 }
 
+/// The image that a name refers to on one manager.
+#[derive(Debug, Clone)]
+pub struct NamedImage {
+    pub id: String,
+    /// How long ago it was last given a name, if that is known.
+    pub age: Option<Duration>,
+}
+
 /// A directory of an image, from which a volume gets its first files.
 #[derive(Debug, Clone, Copy)]
 pub struct VolumeSource<'a> {
@@ -174,6 +182,12 @@ pub trait ImageSource: Send + Sync + 'static {
     /// Returns how long ago an image on this machine was last given a name.
     fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {
         let _ = image;
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the image that [`Self::find_built`] would find, without copying it.
+    fn look_up_name<'a>(&'a self, image: &'a str, at: Option<&'a NodeId>) -> Lookup<'a, NamedImage> {
+        let _ = (image, at);
         Box::pin(std::future::ready(None))
     }
 

@@ -91,11 +91,15 @@ async fn pass(stream: UnixStream, mut client: TunnelClient<tonic::transport::Cha
 #[derive(Debug, serde::Serialize, Deserialize)]
 pub struct ImageLookupResponse {
     pub id: String,
+    /// How long ago it was last given a name. Unlike a time, this does not depend on the node's clock being right.
+    #[serde(default)]
+    pub age: Option<std::time::Duration>,
 }
 
 /// An image that another manager has.
 pub struct FoundImage {
     pub id: String,
+    pub age: Option<std::time::Duration>,
     pub peer: ImagePeer,
 }
 
@@ -173,7 +177,7 @@ impl Member {
             return Err(refused(String::from_utf8_lossy(&body).into_owned()));
         }
         let found: ImageLookupResponse = json::from_slice(&body).map_err(|error| refused(error.to_string()))?;
-        Ok(FoundImage { id: found.id, peer: ImagePeer { name: node.id.to_string(), socket } })
+        Ok(FoundImage { id: found.id, age: found.age, peer: ImagePeer { name: node.id.to_string(), socket } })
     }
 }
 

@@ -10,9 +10,8 @@ use std::{
 
 use hoist_engine::{ContainerListOptions, Engine};
 use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullNames, PullOptions, PullPolicy, Reference};
-use hoist_manager::control::{FoundContainer, ImageSource, RequiredImage, UserDirectory, VolumeSource};
+use hoist_manager::control::{FoundContainer, ImageSource, NamedImage, RequiredImage, UserDirectory, VolumeSource};
 use hoist_proto::{
-    clock::Timestamp,
     id::NodeId,
     label::PROJECT,
     spec::{
@@ -38,13 +37,29 @@ pub struct LocalImages {
     pub api: Arc<OnceLock<ApiState>>,
 }
 
+/// Returns the other managers that are up, or only the given one.
+fn managers_to_ask(member: &Member, only: Option<&NodeId>) -> Vec<Node> {
+    let mut managers = member.other_managers();
+    managers.retain(|node| only.map_or(node.status.state != NodeState::Down, |only| node.id == *only));
+    managers
+}
+
 impl LocalImages {
+    async fn look_up_on_managers(&self, name: &str, only: Option<&NodeId>) -> Option<NamedImage> {
+        let member = self.member.get()?;
+        for node in managers_to_ask(member, only) {
+            if let Ok(found) = member.find_image(&node, name).await {
+                return Some(NamedImage { id: found.id, age: found.age });
+            }
+        }
+        None
+    }
+
     /// Fetches an image from a manager that has it: images that were built there are not in any registry.
     async fn pull_from_managers(&self, name: &str, only: Option<&NodeId>) -> Option<String> {
         let member = self.member.get()?;
         let reference = Reference::parse(name).ok()?.with_default_tag();
-        let is_asked = |node: &Node| only.map_or(node.status.state != NodeState::Down, |only| node.id == *only);
-        for node in member.other_managers().into_iter().filter(is_asked) {
+        for node in managers_to_ask(member, only) {
             let found = match member.find_image(&node, name).await {
                 Ok(found) => found,
                 Err(error) => {
@@ -316,9 +331,25 @@ impl ImageSource for LocalImages {
     }
 
     fn age<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<Duration>> + Send + 'a>> {
+        Box::pin(async move { self.engine.images().get(image).await.ok()?.time_since_tagged() })
+    }
+
+    fn look_up_name<'a>(
+        &'a self,
+        image: &'a str,
+        at: Option<&'a NodeId>,
+    ) -> Pin<Box<dyn Future<Output = Option<NamedImage>> + Send + 'a>> {
         Box::pin(async move {
-            let tagged = self.engine.images().get(image).await.ok()?.last_tagged?;
-            Timestamp::now().duration_since(tagged).try_into().ok()
+            if at.is_some()
+                && let Some(there) = self.look_up_on_managers(image, at).await
+            {
+                return Some(there);
+            }
+
+            match self.engine.images().get(image).await {
+                Ok(here) => Some(NamedImage { id: here.id.to_string(), age: here.time_since_tagged() }),
+                Err(_) => self.look_up_on_managers(image, None).await,
+            }
         })
     }
 

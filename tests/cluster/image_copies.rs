@@ -1,6 +1,7 @@
 //! What the cluster needs and no registry has is kept on two nodes.
 
 use crate::support::{
+    lab::TestLab,
     lab_registry::{LabRegistry, REGISTRY},
     shop::ShopLab,
     wait_until,
@@ -106,4 +107,79 @@ fn task_waits_for_the_only_copy_and_asks_no_registry() {
     let removed = shop.at("m2", "node rm -f m1");
     assert!(removed.stderr.contains(&format!("node m1 has the only copy of image {image}:idle")), "{removed:?}");
     assert_eq!(removed.stderr.matches("only copy").count(), 1, "{removed:?}");
+}
+
+#[test]
+fn up_through_a_manager_with_an_older_build_keeps_the_deployed_image() {
+    let shop = ShopLab::new(3, 0);
+    shop.at("m2", "import root.tar busybox").ok();
+    shop.write("Dockerfile", "FROM busybox\nCOPY release /release\n");
+    shop.write(".dockerignore", "*\n!release\n");
+    shop.write(
+        "compose.yaml",
+        "services:
+  web: {build: ., init: true, command: sleep 1000, deploy: {placement: {constraints: [node.hostname == m3]}}}",
+    );
+    let deploy = |node: &str, release: &str, script: &str| {
+        shop.write("release", release);
+        let messages = shop.shell(node, &format!("exec 2>&1; {script}")).ok();
+        (shop.m1("compose exec -T web cat /release").ok(), messages)
+    };
+    deploy("m2", "1", "hoist up -d --build");
+    deploy("m1", "2", "hoist up -d --build");
+
+    let (release, messages) = deploy("m2", "2", "hoist up -d");
+    assert_eq!(release, "2");
+    assert!(messages.contains("older than the deployed one"), "{messages}");
+
+    // The build cache returns the very image that was passed over.
+    assert_eq!(deploy("m2", "1", "hoist compose build; hoist up -d").0, "1");
+    assert_eq!(deploy("m1", "3", "hoist compose build; hoist up -d").0, "3");
+    assert_eq!(deploy("m1", "3", "hoist compose rollback").0, "1");
+    assert_eq!(deploy("m1", "3", "hoist up -d").0, "3");
+}
+
+#[test]
+fn a_sleeping_service_wakes_with_the_deployed_image_after_a_prune() {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    shop.m1("import -c 'ENV RELEASE=deployed' root.tar web").ok();
+    shop.up("services:
+  web:
+    image: web
+    init: true
+    command: sh -c 'echo $$RELEASE >/etc/release; exec httpd -f -h /etc'
+    x-hoist-route: shop.test:80
+    x-hoist-scale: {idle: 1s}")
+        .ok();
+    shop.m1("import -c 'ENV RELEASE=undeployed' root.tar web").ok();
+    shop.wait_for("m1", "ps -a --format {{.State}}", "exited");
+
+    shop.m1("system prune -af").ok();
+
+    assert_eq!(shop.shell("m1", "curl -sf -H Host:shop.test http://10.213.0.1/release").ok(), "deployed\n");
+}
+
+#[test]
+fn up_after_an_election_does_not_return_to_an_image_that_the_new_leader_once_pulled() {
+    let (shop, registry) = LabRegistry::with_lab(3, 1);
+    let image = format!("{REGISTRY}/web");
+    let release = || shop.at("w1", "exec shop-web-1 cat /release").ok();
+    registry.publish(&shop, "web", "1", 1);
+    shop.m1(&format!("pull --nodes all {image}")).ok();
+    registry.publish(&shop, "web", "2", 1);
+    let placement = "deploy: {placement: {constraints: [node.role == worker]}}";
+    shop.write(
+        "compose.yaml",
+        &format!("services: {{web: {{image: '{image}', init: true, command: sleep 1000, {placement}}}}}"),
+    );
+    shop.m1("up -d --pull always").ok();
+
+    shop.lab(&["kill", "m1"]).ok();
+    shop.wait_for("m2", "node ls --format '{{.Hostname}} {{.Status}}'", "m1 Down");
+    shop.at("m2", "up -d").ok();
+    assert_eq!(release().trim(), "2");
+
+    registry.publish(&shop, "web", "3", 1);
+    shop.at("m2", "up -d --pull always").ok();
+    assert_eq!(release().trim(), "3");
 }

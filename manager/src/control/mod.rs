@@ -67,7 +67,7 @@ pub use limits::MAX_CLUSTER_TASKS;
 pub use services::{RegistryAuthFrom, ServiceChange};
 
 pub use crate::{
-    images::{FoundContainer, ImageSource, NoImages, RequiredImage, VolumeSource},
+    images::{FoundContainer, ImageSource, NamedImage, NoImages, RequiredImage, VolumeSource},
     jobs::MAX_TASKS_PER_JOB,
     users::{UserDirectory, UserLookupError, UserLookupResult},
 };

@@ -313,3 +313,10 @@ pub struct FileChange {
     pub path: String,
     pub kind: ChangeKind,
 }
+
+impl Image {
+    /// Returns how long ago the image was last given a name.
+    pub fn time_since_tagged(&self) -> Option<std::time::Duration> {
+        Timestamp::now().duration_since(self.last_tagged?).try_into().ok()
+    }
+}

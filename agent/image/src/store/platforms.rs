@@ -97,7 +97,9 @@ impl StoreRecords {
         let Some(record) = self.images.get_mut(id) else { return };
         if name.contains('@') {
             record.digests.insert(name.to_owned());
-        } else if record.names.insert(name.to_owned()) {
+        } else {
+            // Giving it the same name again, as a cached build does, says that this is still the one that is meant.
+            record.names.insert(name.to_owned());
             record.last_tagged = Some(Timestamp::now());
         }
     }

@@ -7,6 +7,7 @@ mod halt;
 mod ignored;
 mod lifecycle;
 mod one_machine;
+mod outdated_names;
 mod outdated_volumes;
 mod prepare;
 mod resources;

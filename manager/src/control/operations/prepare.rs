@@ -19,7 +19,7 @@ use hoist_proto::spec::{
 use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{one_machine, stored_files};
+use super::{one_machine, outdated_names, stored_files};
 use crate::control::{
     ControlApi, ControlError, RequiredImage, confine,
     plan::{PlanningFacts, PreparedPlan, plan},
@@ -39,6 +39,8 @@ pub(super) struct PreparedUpRequest {
     local: BTreeSet<String>,
     /// The images of the cluster's own registry whose tags are looked up again, as that costs nothing.
     pushed: BTreeSet<String>,
+    /// The images that stay as they are deployed unless they are pulled, because the manager's are older.
+    outdated_names: BTreeSet<String>,
     /// Warnings about keys that have no effect, by service.
     ignored_keys: BTreeMap<String, Vec<String>>,
 }
@@ -120,6 +122,11 @@ impl ControlApi {
             known.kept_images = self.inner.store.view(|tables| stored_files::built_images(tables, &project));
         }
 
+        let mut outdated = self.images_with_outdated_names(&project, &options, request.passed_by.as_ref()).await;
+        outdated.retain(|name, _| !known.kept_images.contains_key(name));
+        let outdated_names: BTreeSet<String> = outdated.keys().cloned().collect();
+        known.kept_images.extend(outdated);
+
         for service in project.services.values() {
             let image = project.image_of(service);
             let kept = known.kept_images.get(&image).map(|kept| kept.id.clone());
@@ -165,7 +172,7 @@ impl ControlApi {
         let buildable = builds().map(|service| project.image_of(service)).collect();
         let unnamed = builds().filter(|service| service.image.is_none()).map(|service| project.image_of(service));
         let mut local: BTreeSet<_> = unnamed.chain(options.to_be_built.iter().cloned()).collect();
-        local.extend(known.kept_images.keys().cloned());
+        local.extend(known.kept_images.keys().filter(|name| !outdated_names.contains(*name)).cloned());
         local.extend(known.images.keys().filter(|image| project_image_name(name, image) == **image).cloned());
         if options.pull.is_none() {
             local.extend(self.recent_images(&project).await);
@@ -180,6 +187,7 @@ impl ControlApi {
             buildable,
             local,
             pushed,
+            outdated_names,
             ignored_keys,
         })
     }
@@ -353,7 +361,8 @@ impl ControlApi {
                 policy => policy,
             };
             let made = made.contains(service.key.as_str());
-            let here = prepared.known.images.contains_key(&container.image) && container.platform.is_none();
+            let here = prepared.known.images.contains_key(&container.image) && container.platform.is_none()
+                || prepared.outdated_names.contains(&container.image);
             if policy == PullPolicy::Always || (made && !here) {
                 wanted.insert((container.image.clone(), container.platform.clone()), policy);
             }
@@ -376,7 +385,12 @@ impl ControlApi {
         for (image, fetched) in join_all(fetches).await {
             let may_be_local = prepared.buildable.contains(&image) || prepared.pushed.contains(&image);
             match fetched {
-                Ok(id) => drop(prepared.known.images.insert(image, id)),
+                Ok(id) => {
+                    if prepared.outdated_names.remove(&image) {
+                        prepared.known.kept_images.remove(&image);
+                    }
+                    prepared.known.images.insert(image, id);
+                }
                 Err(error) if may_be_local && prepared.known.images.contains_key(&image) => {
                     let message = format!("using the local image {image}, as it cannot be pulled: {error}");
                     let _ = events.send(ProjectEvent::Warning { message }).await;
@@ -384,6 +398,10 @@ impl ControlApi {
                 Err(error) if error.contains(&image) => problems.push(error),
                 Err(error) => problems.push(format!("image {image}: {error}")),
             }
+        }
+        for name in &prepared.outdated_names {
+            let message = outdated_names::warning(name, prepared.buildable.contains(name));
+            let _ = events.send(ProjectEvent::Warning { message }).await;
         }
         for image in mounted_images(&prepared.desired) {
             let policy = prepared.options.pull.unwrap_or(PullPolicy::Missing);
