@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
-use hoist_proto::spec::{self, IpamPool, NetworkSpec, PortSpec, PublishedPort};
+use hoist_proto::spec::{self, IpamPool, NetworkSpec, PortSpec, PublishedPort, VirtualService};
 use serde::{Deserialize, Serialize};
 
 use crate::key::NodeKey;
@@ -108,6 +108,25 @@ pub struct OverlayPeer {
     /// Whether the peer's machine is gone, in which case load-balanced connections to the peer are reset.
     #[serde(default)]
     pub lost: bool,
+}
+
+impl OverlayPeer {
+    /// Converts a service to a peer, because it has names and addresses like a container.
+    pub(crate) fn of_service(service: &VirtualService) -> Self {
+        Self {
+            id: format!("service {}", service.service),
+            node: None,
+            key: None,
+            mac: None,
+            addresses: service.addresses.clone(),
+            names: service.names.clone(),
+            service: None,
+            via: None,
+            serving: true,
+            starting: false,
+            lost: false,
+        }
+    }
 }
 
 /// How full a subnet is. Both numbers stop at `u64::MAX`.

@@ -11,6 +11,7 @@ use super::{
     bridge::{self, BridgeDeletion},
     refused, sysctl,
 };
+use crate::dns::SavedServices;
 use crate::error::{Error, short};
 use crate::ident;
 use crate::ipam::{self, AddressAllocator, UsedRoute, UsedSubnets};
@@ -192,6 +193,9 @@ impl NetworkCore {
         self.store.remove_network(&network.id)?;
         let net = self.networks.remove(&network.id).expect("the network was found above");
         self.directory.forget_network(&network.id);
+        if network.overlay.is_some() {
+            SavedServices::of(&self.options.run_root, &network.id).clear();
+        }
         let bridge = match net.kind {
             NetworkBackend::Bridge(bridge) => bridge,
             NetworkBackend::Direct(direct) => return self.remove_parent(&network, &direct.parent).map(|()| network),

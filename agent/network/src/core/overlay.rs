@@ -12,7 +12,7 @@ use hoist_proto::spec::VirtualService;
 
 use super::secure::{EncryptedPeerChanges, change_encrypted};
 use super::{NetworkBackend, NetworkCore, bridge, refused, refused_batch};
-use crate::dns::NameChange;
+use crate::dns::{NameChange, SavedServices};
 use crate::error::Error;
 use crate::firewall::MeshMachine;
 use crate::key::NodeKey;
@@ -76,23 +76,6 @@ enum TunnelUpdate {
     NoNeighbour(IpAddr, MacAddress),
     Host(IpAddr, MacAddress),
     NoHost(IpAddr, MacAddress),
-}
-
-/// Converts a service to a peer, because it has names and addresses like a container.
-fn as_peer(service: &VirtualService) -> OverlayPeer {
-    OverlayPeer {
-        id: format!("service {}", service.service),
-        node: None,
-        key: None,
-        mac: None,
-        addresses: service.addresses.clone(),
-        names: service.names.clone(),
-        service: None,
-        via: None,
-        serving: true,
-        starting: false,
-        lost: false,
-    }
 }
 
 impl OverlayTunnel {
@@ -383,14 +366,16 @@ impl NetworkCore {
         gone: &[String],
     ) -> Result<(), Error> {
         let network = self.find(network)?.network.clone();
+        let saved = SavedServices::of(&self.options.run_root, &network.id);
         let Self { networks, directory, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let mut unbalanced = BTreeSet::new();
         let mut names = Vec::new();
         let (mut withdrawn, mut closed) = (Vec::new(), Vec::new());
         for id in gone {
+            saved.remove(id);
             if let Some(service) = tunnel.services.remove(id.as_str()) {
-                names.push(NameChange::Remove(as_peer(&service)));
+                names.push(NameChange::Remove(OverlayPeer::of_service(&service)));
                 closed.extend(service.ports.iter().map(|port| (port.protocol, port.published)));
                 withdrawn.extend(service.addresses);
             }
@@ -400,12 +385,13 @@ impl NetworkCore {
                 continue;
             }
             if let Some(before) = tunnel.services.remove(&service.service) {
-                names.push(NameChange::Remove(as_peer(&before)));
+                names.push(NameChange::Remove(OverlayPeer::of_service(&before)));
                 let old = before.ports.iter().map(|port| (port.protocol, port.published));
                 closed.extend(old.filter(|key| !service.ports.iter().any(|p| (p.protocol, p.published) == *key)));
                 withdrawn.extend(before.addresses.into_iter().filter(|a| !service.addresses.contains(a)));
             }
-            names.push(NameChange::Add(as_peer(&service)));
+            names.push(NameChange::Add(OverlayPeer::of_service(&service)));
+            saved.save(&service);
             unbalanced.insert(service.service.to_string());
             tunnel.services.insert(service.service.clone(), service);
         }
@@ -420,8 +406,9 @@ impl NetworkCore {
         let network = self.find(name)?.network.clone();
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|service| service.service.as_str()).collect();
-        let gone: Vec<String> =
-            tunnel.services.keys().filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect();
+        let of_earlier_daemon = SavedServices::of(&self.options.run_root, &network.id).load();
+        let known = tunnel.services.keys().chain(of_earlier_daemon.iter().map(|service| &service.service));
+        let gone: Vec<String> = known.filter(|id| !ids.contains(id.as_str())).map(ToString::to_string).collect();
         let ports = all.iter().flat_map(|service| &service.ports).map(|port| (port.protocol, port.published)).collect();
         let changed = self.change_services(&network.id, all, &gone);
         self.directory.pending.arrived(&network.id);

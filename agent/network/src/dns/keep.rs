@@ -13,12 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::directory::{DnsDirectory, DnsRecords};
+use super::directory::{DnsDirectory, DnsRecords, NameChange};
+use super::saved_services::SavedServices;
 use super::scope::ResolverScope;
 use super::server::{DnsServer, DnsServerState};
 use super::socket;
 use crate::error::Error;
-use crate::model::DnsConfig;
+use crate::model::{DnsConfig, OverlayPeer};
 use crate::netns;
 use crate::options::DnsOptions;
 use crate::store::NetworkStore;
@@ -61,8 +62,8 @@ impl DnsSnapshot {
         Self { resolv_conf: options.resolv_conf.clone(), servers: options.servers.clone(), ..Self::default() }
     }
 
-    /// Adds the containers that a killed daemon has left in its run root. Those of other machines are not recorded
-    /// there.
+    /// Adds the containers and services that a killed daemon has left in its run root. The containers of other machines
+    /// are not recorded there.
     ///
     /// # Errors
     /// If the run root cannot be read.
@@ -70,9 +71,11 @@ impl DnsSnapshot {
         let store = NetworkStore::from_run_root(run_root);
         let directory = DnsDirectory::with(self.options(), self.state);
         let mut clients = self.clients;
+        let mut networks = BTreeMap::new();
         for record in store.load_records()? {
             let named: Vec<_> = record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()).collect();
             named.iter().for_each(|endpoint| directory.join(endpoint));
+            networks.extend(named.iter().map(|endpoint| (endpoint.network.clone(), endpoint.network_name.clone())));
             directory.set_healthy(&record.container, !record.unhealthy);
             if record.sandbox && !named.is_empty() {
                 clients.push(DnsClientConfig {
@@ -82,6 +85,12 @@ impl DnsSnapshot {
                     dns: record.dns,
                 });
             }
+        }
+
+        for (id, name) in &networks {
+            let services = SavedServices::of(run_root, id).load();
+            let names: Vec<_> = services.iter().map(OverlayPeer::of_service).map(NameChange::Add).collect();
+            directory.change_peers(id, name, &names);
         }
         Ok(Self { state: directory.copy(), clients, ..Self::none(&directory.options) })
     }

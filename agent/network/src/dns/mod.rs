@@ -2,14 +2,14 @@
 //! all other queries.
 //!
 //! The sockets are in the container's namespace ([`socket`]), but the daemon handles the queries. While the daemon is
-//! stopped or upgraded, another process does this ([`keep`]). If the daemon is killed, queries are refused immediately
-//! until the next daemon has bound the sockets again, at the same address.
+//! stopped, upgraded or killed, another process does this ([`keep`]).
 
 mod answer;
 mod directory;
 mod forward;
 mod keep;
 mod pending;
+mod saved_services;
 mod scope;
 mod server;
 pub(crate) mod socket;
@@ -17,6 +17,7 @@ pub(crate) mod socket;
 pub(crate) use directory::{DnsDirectory, NameChange};
 pub(crate) use forward::upstream_servers;
 pub use keep::{DnsServerSet, DnsSnapshot};
+pub(crate) use saved_services::SavedServices;
 pub(crate) use scope::ResolverScope;
 pub(crate) use server::DnsServer;
 pub(crate) use socket::ResolverSockets;
