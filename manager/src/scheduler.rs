@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     claims,
-    placement::{AffinityResolver, NodeAffinity, awaited, checkpoints, data, volumes},
+    placement::{AffinityResolver, NodeAffinity, awaited, checkpoints, data, volumes, why_predecessor_stays},
     sweep::SweepTimer,
     tasks::{
         PredecessorState, awaits_queue, depends_on, dismiss_predecessor, is_lost, node_with_unknown_twin, predecessor,
@@ -341,6 +341,9 @@ fn awaits_nodes(snapshot: &SchedulerSnapshot) -> bool {
 fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<NodeAffinity> {
     if task.node.is_none() && task.spec.container.labels.contains_key(label::JOB) {
         return Some(NodeAffinity::Waits("waiting for the queue to restart the whole job".into()));
+    }
+    if let Some(why) = why_predecessor_stays(tables, task) {
+        return Some(NodeAffinity::Nowhere(why));
     }
     match predecessor(tables, task) {
         PredecessorState::NoObstacle => node_with_unknown_twin(tables, task).map(|node| match node.status.state {

@@ -200,3 +200,27 @@ fn a_job_waits_for_the_only_node_with_its_image() {
     shop.lab(&["start", "m3"]).ok();
     shop.wait_for("m1", "job logs 1", "trained");
 }
+
+#[test]
+fn a_task_stays_beside_its_database_while_only_the_daemon_is_away() {
+    let shop = ShopLab::new(1, 1);
+    shop.m1("node update --availability pause m1").ok();
+    shop.up("services:
+  db: {image: busybox, init: true, command: sh -c 'echo rows >/data/rows; exec httpd -f -h /data', volumes: ['data:/data']}
+  web: {image: busybox, init: true, command: 'nc -ll -p 80 -e nc db 80', ports: ['8080:80']}
+  apart: {image: busybox, init: true, command: sleep 1000, networks: [apart]}
+networks: {apart: {}}
+volumes: {data: {}}")
+        .ok();
+    shop.m1("node update --availability active m1").ok();
+    let page = || shop.shell("m1", "curl -sf -m 5 http://10.213.0.1:8080/rows").stdout;
+    assert!(wait_until(|| page() == "rows\n"));
+
+    shop.lab(&["kill", "--daemon", "w1"]).ok();
+    assert!(wait_until(|| shop.nodes_of("shop_apart") == ["m1"]));
+    shop.wait_for("m1", "service ps --no-trunc shop_web", "only there can it reach shop-db-1");
+    assert_eq!(page(), "rows\n");
+
+    shop.lab(&["kill", "w1"]).ok();
+    assert!(wait_until(|| shop.nodes_of("shop_web") == ["m1"]));
+}

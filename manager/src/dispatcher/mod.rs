@@ -13,6 +13,7 @@ mod probe;
 mod registration;
 mod restarts;
 mod router;
+mod running_machines;
 mod session;
 mod session_message;
 mod status;

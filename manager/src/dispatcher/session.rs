@@ -18,6 +18,7 @@ use super::{
     CallerPolicy, Dispatcher, SMALL_CLUSTER_HEARTBEAT, probe,
     registration::{NodeRegistration, expel, set_down},
     restarts::AwaitedRestarts,
+    running_machines::{self, RunningMachines},
     unavailable,
 };
 use crate::protocol_version::{self, SupportedProtocols};
@@ -135,6 +136,7 @@ impl Dispatcher {
                     node.status.message = String::new();
                     node.status.since = now;
                     node.status.late = false;
+                    node.status.is_machine_running = false;
                 })?;
                 registration.write(tx, node)?;
 
@@ -253,6 +255,7 @@ impl Dispatcher {
         let returned = std::mem::take(&mut *self.inner.returned.lock().unwrap_or_else(PoisonError::into_inner));
         self.mark(returned.into_iter().collect(), |node, now| {
             node.status.late = false;
+            node.status.is_machine_running = false;
             if node.status.state != NodeState::Ready {
                 node.status.state = NodeState::Ready;
                 node.status.message = String::new();
@@ -293,13 +296,14 @@ impl Dispatcher {
         let mut graced = false;
         let mut probes: JoinSet<(NodeId, bool)> = JoinSet::new();
         let mut restarts = AwaitedRestarts::default();
+        let mut machines = RunningMachines::default();
         loop {
             self.mark_returned().await?;
             self.record_proxy_ports().await?;
             let next = self.sessions().values().map(|s| s.late.map_or(s.deadline, |late| late.min(s.deadline))).min();
             let waits =
                 [next, managers_look, first_look, silent_are_late, (!graced).then_some(started), restarts.next_check()];
-            let next = waits.into_iter().flatten().min();
+            let next = waits.into_iter().flatten().chain(machines.next_probe()).min();
             let timer = async {
                 match next {
                     Some(at) => tokio::time::sleep_until(at).await,
@@ -315,10 +319,9 @@ impl Dispatcher {
                 }
                 () = self.inner.changed.notified() => continue,
                 Some(probed) = probes.join_next(), if !probes.is_empty() => {
-                    if let Ok((node, false)) = probed
-                        && !self.give_up(&node, &mut restarts).await?
-                        && !graced
-                    {
+                    let Ok((node, has_answered)) = probed else { continue };
+                    machines.note_probe(&node, has_answered);
+                    if !has_answered && !self.give_up(&node, &mut restarts, &mut machines).await? && !graced {
                         // After a leader change, the other nodes reconnect one after the other.
                         first_look = Some(Instant::now() + SMALL_CLUSTER_HEARTBEAT);
                     }
@@ -353,39 +356,59 @@ impl Dispatcher {
                 down.extend(self.silent());
             }
             self.probe(&late, &mut probes);
+            self.probe(&machines.take_due(&self.inner.store), &mut probes);
             self.mark(late, |node, _| node.status.late = true).await?;
-            self.mark_down(down, "the node has not sent a heartbeat for too long", &mut restarts).await?;
-            self.end_overdue_restarts(&mut restarts).await?;
+            self.mark_down(down, "the node has not sent a heartbeat for too long", &mut restarts, &mut machines)
+                .await?;
+            self.end_overdue_restarts(&mut restarts, &mut machines).await?;
         }
     }
 
     /// Marks silent nodes as down. Those that are being restarted are only late: they keep their tasks, and get
     /// requests only for services that no other node runs.
-    async fn mark_down(&self, nodes: Vec<NodeId>, why: &str, restarts: &mut AwaitedRestarts) -> Result<(), StoreError> {
+    async fn mark_down(
+        &self,
+        nodes: Vec<NodeId>,
+        why: &str,
+        restarts: &mut AwaitedRestarts,
+        machines: &mut RunningMachines,
+    ) -> Result<(), StoreError> {
         let (restarting, down) = nodes.into_iter().partition(|node| restarts.awaits(&self.inner.store, node));
 
         self.mark(restarting, |node, _| node.status.late |= node.status.state != NodeState::Down).await?;
-        self.declare_down(down, why).await
+        self.declare_down(down, why, machines).await
     }
 
     /// Records a verdict, except for nodes that have registered since it was reached. This is checked in the transaction,
     /// where registrations begin their sessions too, so that neither can overtake the other.
-    async fn declare_down(&self, nodes: Vec<NodeId>, why: &str) -> Result<(), StoreError> {
+    async fn declare_down(
+        &self,
+        nodes: Vec<NodeId>,
+        why: &str,
+        machines: &mut RunningMachines,
+    ) -> Result<(), StoreError> {
+        let running: Vec<NodeId> = nodes.iter().filter(|node| machines.watch(node)).cloned().collect();
+
         self.mark(nodes, |node, now| {
             if self.has_session(&node.id) {
                 tracing::info!(node = %node.id, "the node is not declared down, because it has just registered");
             } else {
                 set_down(node, now, why);
+                node.status.is_machine_running = running.contains(&node.id);
             }
         })
         .await
     }
 
     /// Marks the nodes as down that have not come back from their restart in time.
-    async fn end_overdue_restarts(&self, restarts: &mut AwaitedRestarts) -> Result<(), StoreError> {
+    async fn end_overdue_restarts(
+        &self,
+        restarts: &mut AwaitedRestarts,
+        machines: &mut RunningMachines,
+    ) -> Result<(), StoreError> {
         let overdue = restarts.take_overdue(&self.inner.store, |node| self.has_session(node));
 
-        self.declare_down(overdue, "the node has not come back from its restart").await
+        self.declare_down(overdue, "the node has not come back from its restart", machines).await
     }
 
     async fn mark_silent_as_late(&self) -> Result<(), StoreError> {
@@ -444,7 +467,21 @@ impl Dispatcher {
     /// A manager that has not made contact since the election does not get the full grace period. The other nodes may
     /// still be looking for the new leader, and the votes that the leader has just received show that it can reach the
     /// managers.
-    async fn give_up(&self, node: &NodeId, restarts: &mut AwaitedRestarts) -> Result<bool, StoreError> {
+    async fn give_up(
+        &self,
+        node: &NodeId,
+        restarts: &mut AwaitedRestarts,
+        machines: &mut RunningMachines,
+    ) -> Result<bool, StoreError> {
+        if self
+            .inner
+            .store
+            .view(|tables| tables.get::<Node>(node).is_some_and(|node| running_machines::is_watched(node)))
+        {
+            tracing::warn!(%node, "the machine of a node that is down has stopped answering");
+            self.mark(vec![node.clone()], |node, _| node.status.is_machine_running = false).await?;
+        }
+
         let is_there = |node: &Node| node.status.state != NodeState::Down;
         if !self.inner.store.view(|tables| tables.get::<Node>(node).is_some_and(|node| is_there(node))) {
             return Ok(true);
@@ -463,7 +500,7 @@ impl Dispatcher {
             }
             end_sessions(&mut sessions, node);
         }
-        self.mark_down(vec![node.clone()], "the node's machine does not answer", restarts).await?;
+        self.mark_down(vec![node.clone()], "the node's machine does not answer", restarts, machines).await?;
         Ok(true)
     }
 

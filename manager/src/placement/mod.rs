@@ -8,6 +8,7 @@
 //! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
 //! - `awaited` keeps a service's resources for it between two of its tasks.
 //! - `overlap` finds out whether a task can start beside the one that it replaces.
+//! - `stranded` keeps a task on a node without a daemon, if a successor could not reach what it needs there.
 //! - `rebalance` chooses the tasks that should move to nodes that have fewer.
 
 mod affinity;
@@ -19,6 +20,7 @@ pub(crate) mod inventory;
 pub(crate) mod moves;
 mod overlap;
 mod rebalance;
+mod stranded;
 pub(crate) mod volumes;
 
 pub(crate) use affinity::{
@@ -26,3 +28,4 @@ pub(crate) use affinity::{
 };
 pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;
+pub(crate) use stranded::why_predecessor_stays;

@@ -193,6 +193,10 @@ pub struct NodeStatus {
     /// Whether the node has missed a heartbeat. Its tasks keep running, but new connections go to tasks on other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub late: bool,
+    /// Whether the node is down although its machine has answered ever since. Only its daemon is away, and its
+    /// containers still run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_machine_running: bool,
     /// What the node's disk had reached when this status was written. A disk with less is an old copy.
     pub disk_age: u64,
     /// Whether the cluster was recovered, and the node has yet to report that it has stopped the tasks which that has lost.

@@ -38,7 +38,9 @@ async fn a_verdict_from_before_a_registration_does_not_count() {
     let dispatcher = manager.dispatcher();
 
     let registers = dispatcher.open_session(&node, registration());
-    let (session, verdict) = tokio::join!(biased; registers, dispatcher.declare_down(vec![node.clone()], "silent"));
+    let mut machines = RunningMachines::default();
+    let (session, verdict) =
+        tokio::join!(biased; registers, dispatcher.declare_down(vec![node.clone()], "silent", &mut machines));
     session.unwrap();
     verdict.unwrap();
 
