@@ -42,6 +42,8 @@ pub(crate) struct ProjectBaseline {
     services: BTreeMap<String, ServiceSpec>,
     /// The newest revision as it ends, if the change replaces it.
     replaced: Option<Revision>,
+    /// Its services that have never got their turn in the queue.
+    only_queued: Vec<String>,
 }
 
 impl ProjectBaseline {
@@ -124,8 +126,10 @@ pub(crate) fn begin(tx: &mut Tx<'_>, project: &str) -> Result<ProjectBaseline, S
 
     tracking::store_outcome(tx, project)?;
     let replaced = tx.revisions_of(project).last().and_then(|newest| outcome::when_replaced(tx, newest, tx.now()));
+    let only_queued =
+        tx.revisions_of(project).last().map(|newest| outcome::only_queued(tx, newest)).unwrap_or_default();
     let services = services.into_iter().map(|spec| (spec.name.clone(), spec)).collect();
-    Ok(ProjectBaseline { project: project.to_owned(), services, replaced })
+    Ok(ProjectBaseline { project: project.to_owned(), services, replaced, only_queued })
 }
 
 /// Records the project's state after a change, unless it is the same as before and as in the newest revision.
@@ -172,7 +176,13 @@ pub(crate) fn record(tx: &mut Tx<'_>, baseline: ProjectBaseline, source: &Revisi
         revision.differences = differences(base, &revision.services);
     }
 
-    if let Some(replaced) = baseline.replaced {
+    if let Some(mut replaced) = baseline.replaced {
+        let changed = difference::changed_services(&before, &revision.services);
+        if let Some(status) = &mut replaced.status
+            && baseline.only_queued.iter().any(|name| changed.contains(name))
+        {
+            status.outcome = RevisionOutcome::Replaced;
+        }
         tracking::put(tx, replaced)?;
     }
     tx.put(revision)?;

@@ -76,3 +76,19 @@ fn rollback_restores_a_renamed_service_with_its_secret() {
     shop.shell("m1", "hoist service rm shop_app; hoist down").ok();
     assert!(wait_until(|| shop.m1("secret ls -q").ok().is_empty()));
 }
+
+#[test]
+fn a_release_that_only_waited_in_the_queue_is_no_target_of_a_rollback() {
+    let shop = ShopLab::with_gpus(1);
+    let up = |keys: &str| {
+        shop.up(&format!("services: {{llm: {{image: busybox, init: true, command: sleep 1000, {keys}}}}}"))
+    };
+    shop.m1("job submit --gpus 1 busybox sleep 1000").ok();
+    shop.wait_for("m1", "job show 1 --format {{.State}}", "running");
+
+    for keys in ["environment: [RELEASE=1]", "gpus: [{count: 1}], x-hoist-queue: {}", "environment: [RELEASE=3]"] {
+        up(keys).ok();
+    }
+
+    assert!(shop.m1("compose rollback --dry-run").ok().starts_with("Would roll back to revision 1\n"));
+}

@@ -6,7 +6,7 @@ use hoist_proto::spec::{CronSpec, Queue, QueueCaller, RecurringJob};
 use hoist_store::Tx;
 
 use super::{ControlApi, ControlError, jobs::restrict};
-use crate::jobs::{can_see, check, holds, is_admin, owner, queue, read_schedule};
+use crate::jobs::{can_see, check, check_priority, holds, is_admin, owner, queue, read_schedule};
 
 impl ControlApi {
     /// Adds a job that runs on a schedule; returns its name.
@@ -30,7 +30,9 @@ impl ControlApi {
             .update(|tx| {
                 let user = owner(tx, &caller, spec.request.user.as_deref())?;
                 // A job that could never run is refused now, not when it is due.
-                check(tx, &mut spec.request.spec.clone(), &user)?;
+                let mut checked = spec.request.spec.clone();
+                check(tx, &mut checked, &user)?;
+                check_priority(tx, &caller, &checked)?;
                 let (queue, now) = (queue(tx)?, tx.now());
                 if let Some(known) = queue.crons.get(&name) {
                     let whose = if can_see(tx, &caller, &known.user) { known.user.as_str() } else { "another user" };

@@ -28,9 +28,9 @@ use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 use super::{
     ControlError, FoundContainer,
     confine::{FoundObjects, Review},
-    data_notices,
+    data_notices, devices,
 };
-use crate::{marks::OUTDATED_SPEC_HASH, placement, routes, tasks};
+use crate::{jobs::replicas, marks::OUTDATED_SPEC_HASH, placement, routes, tasks};
 
 pub(crate) use revision::plan as plan_rollback;
 pub(crate) use volumes::is_template;
@@ -79,7 +79,7 @@ pub(crate) struct PlanningFacts {
     pub(crate) images: BTreeMap<String, String>,
     /// Whether the request was made without the project's directory, from the files of a revision.
     pub(crate) is_from_stored_files: bool,
-    /// The built images that such a request leaves as they are, by name.
+    /// The images that stay as they are deployed, by name: the built ones of such a request, and those with outdated names.
     pub(crate) kept_images: BTreeMap<String, TaskImage>,
     /// The TCP ports that the images of routed services expose, by the same names.
     pub(crate) exposed_ports: BTreeMap<String, Vec<u16>>,
@@ -332,6 +332,16 @@ impl PreparedPlan {
 }
 
 impl PlanWrites {
+    /// Refuses a definition that could never get its devices or its turn in the queue. It would replace one that works.
+    pub(crate) fn check_requests(&self, tx: &Tx<'_>) -> Result<(), ControlError> {
+        for service in &self.services {
+            let before = tx.services().get(&service.id).map(|there| &there.spec);
+            devices::check(tx, &service.spec, before)?;
+            replicas::check_service(tx, &service.spec, before)?;
+        }
+        Ok(())
+    }
+
     /// Applies all of the plan's writes.
     pub(crate) fn write(self, tx: &mut Tx<'_>) -> Result<(), StoreError> {
         for network in &self.remove_networks {

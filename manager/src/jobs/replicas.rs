@@ -13,9 +13,9 @@ use hoist_proto::{
 use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JobRequestError, QueuePassView, check, owners, site, submit::next_numbers};
+use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
 use crate::{
-    placement::{AffinityResolver, NodeAffinity},
+    placement::{AffinityResolver, NodeAffinity, why_predecessor_stays},
     protocol_version,
     tasks::{PredecessorState, awaits_queue, predecessor},
 };
@@ -24,6 +24,8 @@ use crate::{
 const DEFAULT_USER: &str = "root";
 
 /// Refuses a service whose replicas the queue could never start. One that asks for the same as `before` is accepted.
+///
+/// This goes by the recorded groups of its user, so the caller looks them up first.
 pub(crate) fn check_service(
     tx: &Tx<'_>,
     service: &ServiceSpec,
@@ -43,20 +45,16 @@ pub(crate) fn check_service(
         return Err(refuse("a replica needs a number of devices instead of all, as in gpus: [{count: 1}]"));
     }
 
-    // The user's groups are only looked up before a replica starts, which then waits if they do not admit it.
-    let depends_on_groups = settings.user.is_some() && owners::rules_name_groups(tx);
     if let Some(rules) = tx.queue().map(|queue| &queue.spec) {
         let is_known = spec.project.as_ref().is_none_or(|project| rules.projects.contains_key(project));
         // Root may charge any project that exists.
-        if settings.user.is_some() && !depends_on_groups || !is_known {
+        if settings.user.is_some() || !is_known {
             site::choose_project(tx, &mut spec, &user).map_err(|error| refuse(&error.to_string()))?;
         }
     }
     let mut view = QueuePassView::for_request(tx, tx.now(), &spec);
     let partition = view.partition(spec.partition.as_deref()).map_err(|why| refuse(&why))?;
-    if !depends_on_groups {
-        check::admit(tx, &view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;
-    }
+    check::admit(tx, &view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;
     view.why_unsatisfiable(tx, &spec, &user).map_or(Ok(()), |never| Err(refuse(&never.reason)))
 }
 
@@ -142,6 +140,9 @@ pub(crate) fn waiting_task<'a>(tables: &'a Tables, replica: &'a ReplicaSlot) -> 
 pub(crate) fn candidate_nodes(tables: &Tables, task: &Task) -> Result<BTreeSet<NodeId>, String> {
     if !matches!(predecessor(tables, task), PredecessorState::NoObstacle) {
         return Err("its last container may still be running".to_owned());
+    }
+    if let Some(why) = why_predecessor_stays(tables, task) {
+        return Err(why);
     }
     let bound_to = match AffinityResolver::default().find(tables, task) {
         NodeAffinity::Anywhere | NodeAffinity::Rather(_) => None,

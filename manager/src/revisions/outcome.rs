@@ -89,6 +89,20 @@ pub(super) fn when_replaced(tables: &Tables, revision: &Revision, now: Timestamp
     Some(with_status(tables, revision, status))
 }
 
+/// Returns the services that a revision has changed, and whose replicas have only waited in the queue since.
+///
+/// That does not count against the revision while other services change, as a busy queue would leave nothing to return to.
+pub(super) fn only_queued(tables: &Tables, revision: &Revision) -> Vec<String> {
+    let has_only_waited = |name: &&String| {
+        let Some(service) = tables.services().named(name) else { return false };
+        let own = || tables.tasks_of(&service.id).filter(|task| task.spec_hash == service.spec_hash);
+        own().any(|task| tasks::is_queued(task)) && !own().any(|task| tasks::release::has_run(task))
+    };
+
+    let open = revision.status.iter().filter(|status| status.outcome == RevisionOutcome::InProgress);
+    open.flat_map(|status| &status.watched).filter(has_only_waited).cloned().collect()
+}
+
 /// Returns the services that the next revision has to watch even if it does not change them.
 pub(super) fn unproven_services(tables: &Tables, revision: &Revision) -> Vec<String> {
     let unproven = revision.status.iter().filter(|status| status.outcome != RevisionOutcome::Worked);

@@ -37,8 +37,12 @@ fn projects_have_members_and_priorities_need_the_right() {
     assert_eq!(lab.ann("sbatch --hold --wrap true >/dev/null; squeue -h -o %a").ok(), "vision\n");
     assert!(lab.ann("sbatch -A nlp --wrap true").stderr.contains("user ann is not a member of project \"nlp\""));
     assert!(lab.ann("sbatch -A visoin --wrap true").stderr.contains("available projects: vision"));
-    for line in ["hoist job update --project nlp 1", "sbatch --nice=-1 --wrap true", "hoist job update --priority 1 1"]
-    {
+    for line in [
+        "hoist job update --project nlp 1",
+        "sbatch --nice=-1 --wrap true",
+        "hoist job update --priority 1 1",
+        "hoist job submit --cron @daily --name report --priority 1 busybox true",
+    ] {
         assert_ne!(lab.ann(line).code, 0, "{line}");
     }
     assert_eq!(lab.ann("squeue -h -o '%i %a'").ok(), "1 vision\n");

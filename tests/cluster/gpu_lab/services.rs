@@ -59,3 +59,24 @@ fn a_request_preempts_one_job_and_the_idle_service_returns_its_gpu() {
     assert_eq!(replicas(), "0/0\n");
     assert!(lab.root("hoist usage --by project,user --format '{{.Account}}'").ok().contains("vision"));
 }
+
+#[test]
+fn a_release_that_its_user_s_groups_forbid_is_refused_and_the_replica_stays() {
+    let lab = GpuLab::new("projects: {vision: {members: ['@vision']}, speech: {members: ['@speech']}}\n");
+    lab.root("groupadd speech; gpasswd -a ann speech").ok();
+    let up = |project: &str| {
+        let queue = format!("gpus: [{{count: 1}}], x-hoist-queue: {{user: ann, partition: boxed, project: {project}}}");
+        let file = format!("services: {{llm: {{image: busybox, init: true, command: sleep 1000, {queue}}}}}");
+        fs::write(lab.site.path().join("work/compose.yaml"), file).unwrap();
+        lab.root("hoist up -d --wait")
+    };
+    up("speech").ok();
+    up("vision").ok();
+    let replica = lab.root("hoist compose ps -q").ok();
+    lab.root("gpasswd -d ann speech").ok();
+
+    for refusal in [lab.root("hoist compose rollback 1").fails(1), up("speech").fails(1)] {
+        assert!(refusal.contains("x-hoist-queue") && refusal.contains("speech"), "{refusal}");
+    }
+    assert_eq!(lab.root("hoist compose ps -q").ok(), replica);
+}

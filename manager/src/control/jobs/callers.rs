@@ -1,11 +1,11 @@
 //! Finds out who makes a request to the queue.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
-    spec::{CallerAccount, JobLogin, JobRequest, QueueAccess, QueueCaller, UserKey},
+    spec::{CallerAccount, JobLogin, JobRequest, JobSpec, QueueAccess, QueueCaller, ServiceSpec, UserKey},
 };
 use hoist_store::Tables;
 
@@ -87,6 +87,22 @@ impl ControlApi {
         let Some(whom) = whom else { return Ok(()) };
         let Some(answer) = self.look_up(whom).await else { return Ok(()) };
         self.record_user(&answer).await
+    }
+
+    /// Records the groups of the users to whom services charge their replicas.
+    pub(in crate::control) async fn identify_queue_users(&self, services: &[&ServiceSpec]) -> Result<(), ControlError> {
+        let users: BTreeSet<&String> =
+            services.iter().filter_map(|service| service.task.queue.as_ref()?.user.as_ref()).collect();
+
+        for user in users {
+            let whom = self.inner.store.view(|tables| verdict::beneficiary(tables, user, None, &JobSpec::default()));
+            if let Some(whom) = whom
+                && let Some(answer) = self.look_up(whom).await
+            {
+                self.record_user(&answer).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Asks the caller's node, and this one if that has no account for them.

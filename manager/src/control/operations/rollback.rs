@@ -126,6 +126,7 @@ impl ControlApi {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
 
+        self.identify_queue_users(&services.iter().collect::<Vec<_>>()).await?;
         self.remove_displaced(&preview, events).await?;
         let cause = RevisionCause::RollbackTo(revision.number);
         let files = revisions::RevisionFiles::Whole(revision.files.clone());
@@ -138,6 +139,7 @@ impl ControlApi {
         let mut watcher = self.watcher(events);
         let written = self.inner.store.update(|tx| {
             let mut planned = plan_rollback(tx, project, &services, &facts)?;
+            planned.writes.check_requests(tx)?;
             let baseline = revisions::begin(tx, project)?;
             std::mem::take(&mut planned.writes).write(tx)?;
             revisions::record(tx, baseline, &source)?;

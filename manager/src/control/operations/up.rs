@@ -15,11 +15,11 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::{lifecycle::chosen, prepare::PreparedUpRequest};
 use crate::control::{
-    ControlApi, ControlError, EventStream, adoption, data_notices, devices,
+    ControlApi, ControlError, EventStream, adoption, data_notices,
     plan::{PreparedPlan, plan},
     watch::{OperationFailure, ProgressWatcher, all_gone, all_published, all_up, ready},
 };
-use crate::{jobs::replicas, networks::is_cluster, placement::checkpoints, revisions, tasks};
+use crate::{networks::is_cluster, placement::checkpoints, revisions, tasks};
 
 impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
@@ -101,6 +101,8 @@ impl ControlApi {
         let mut prepared = self.prepare(name, request).await?;
         self.unless_interrupted(events, self.fetch(&mut prepared, events)).await?;
         self.check_moved_directory(name, &prepared).await?;
+        let specs: Vec<_> = prepared.desired.services.iter().map(|service| &service.spec).collect();
+        self.identify_queue_users(&specs).await?;
         if self.inner.store.view(|tables| tables.claims().by(RecordIndex::Project, name).next().is_some()) {
             let preview = self.preview(&prepared)?;
             let mounts = self.planned_mounts(&prepared, &preview.plan);
@@ -134,11 +136,7 @@ impl ControlApi {
             .update(|tx| {
                 let mut planned = plan(tx, &prepared.desired, &prepared.options, &prepared.known)?;
                 let writes = std::mem::take(&mut planned.writes);
-                for service in &writes.services {
-                    let before = tx.services().get(&service.id).map(|there| &there.spec);
-                    devices::check(tx, &service.spec, before)?;
-                    replicas::check_service(tx, &service.spec, before)?;
-                }
+                writes.check_requests(tx)?;
                 let old_notices = data_notices::of_claims(tx, &planned.services);
                 let baseline = revisions::begin(tx, name)?;
                 writes.write(tx)?;
@@ -202,6 +200,7 @@ impl ControlApi {
         let ids: BTreeSet<ServiceId> = displaced.iter().map(|service| service.id.clone()).collect();
         let mut watcher = self.watcher(events);
         let marked = self.inner.store.update(|tx| {
+            planned.writes.check_requests(tx)?;
             revisions::begin(tx, &planned.plan.project)?;
             for removed in &displaced {
                 tx.modify::<Service>(&removed.id, |service| service.spec = removed.spec.clone())?;
