@@ -3,6 +3,7 @@
 use super::{host_with_project, shell};
 use crate::support::{
     TestHost,
+    disk::TestDisk,
     lab::TestLab,
     shop::{DATABASE_YAML, ShopLab},
     wait_until,
@@ -271,4 +272,21 @@ fn a_restore_warns_if_it_takes_one_service_from_an_earlier_run_than_another() {
     let said = shell(&host, "hoist backup restore shop --restart 2>&1").ok();
 
     assert!(said.contains("so they may not match"), "{said}");
+}
+
+#[test]
+fn undelete_does_not_replace_files_that_the_trash_could_not_keep() {
+    let shop = ShopLab::new(1, 0);
+    let _disk = TestDisk::tmpfs(&shop.data_root("m1").join("volumes"), "16m");
+    let file = DATABASE_YAML.replace("node.role == worker", "node.role == manager");
+    shop.up(&file).ok();
+    shop.m1("down -v").ok();
+    shop.up(&file).ok();
+    shop.shell("m1", "hoist compose exec -T db dd if=/dev/urandom of=/data/large bs=1M count=6; hoist compose stop")
+        .ok();
+
+    let refusal = shop.m1("volume undelete shop_data --replace").fails(1);
+
+    assert!(refusal.contains("the trash could not keep") && refusal.contains("--as"), "{refusal}");
+    shop.m1("run --rm -v shop_data:/data:ro busybox test -e /data/large").ok();
 }

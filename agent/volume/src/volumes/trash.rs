@@ -221,8 +221,12 @@ impl VolumeStore {
     /// The volume keeps its containers, and the files that it had are in the trash afterwards.
     ///
     /// # Errors
-    /// [`Error::NotDeleted`], [`Error::InUse`], and [`Error::Invalid`] if there is no such volume to take the files.
+    /// [`Error::NotDeleted`], [`Error::InUse`], and [`Error::Invalid`] if there is no such volume to take the files, or if
+    /// the trash would drop its present files at once.
     pub fn undelete_in_place(&self, wanted: &str) -> Result<Volume, Error> {
+        // Measuring takes long, and must not hold up other volumes.
+        let space = self.space_after_exchange(&self.latest_deleted(wanted)?)?;
+
         let entries = self.entries();
         let deleted = self.latest_deleted(wanted)?;
         let name = &deleted.note.name;
@@ -238,6 +242,9 @@ impl VolumeStore {
         }
         present.check_unmounted()?;
         self.check_not_sealed(name)?;
+        if let Some(why) = space.why_too_full() {
+            return Err(refusal(&format!("the trash could not keep its present files, because {why}")));
+        }
 
         // After `down`, an anonymous volume has to be given back to its service as well.
         let is_claimed = !self.claims_on(std::slice::from_ref(name)).is_empty();
@@ -258,6 +265,22 @@ impl VolumeStore {
 
         claims.iter().for_each(|claim| self.add_to_claim(claim));
         Ok(volume)
+    }
+
+    /// Returns the disk's space once a volume's present files are in the trash instead of this entry, and the older
+    /// entries have been dropped.
+    fn space_after_exchange(&self, deleted: &TrashEntry) -> Result<DiskSpace, Error> {
+        let present = disk_usage(&self.inner.root.join(&deleted.note.name).join(VOLUME_DATA_DIR)).unwrap_or(0);
+        let others = self.trash().into_iter().filter(|entry| entry.id != deleted.id);
+        let freed: u64 = others.map(|entry| self.size_in_trash(&entry)).sum();
+
+        let space = self.disk_space(present)?;
+        Ok(DiskSpace { free: space.free + freed, ..space })
+    }
+
+    fn disk_space(&self, trash: u64) -> Result<DiskSpace, Error> {
+        let disk = rustix::fs::statvfs(&self.inner.root).map_err(std::io::Error::from)?;
+        Ok(DiskSpace { total: disk.f_blocks * disk.f_frsize, free: disk.f_bavail * disk.f_frsize, trash })
     }
 
     fn latest_deleted(&self, wanted: &str) -> Result<TrashEntry, Error> {
@@ -283,8 +306,7 @@ impl VolumeStore {
         let mut trash: u64 = entries.iter().map(|entry| self.size_in_trash(entry)).sum();
 
         for entry in entries {
-            let disk = rustix::fs::statvfs(&self.inner.root).map_err(std::io::Error::from)?;
-            let space = DiskSpace { total: disk.f_blocks * disk.f_frsize, free: disk.f_bavail * disk.f_frsize, trash };
+            let space = self.disk_space(trash)?;
             let age = Duration::try_from(SystemClock.now().duration_since(entry.deleted)).unwrap_or_default();
             let Some(why) = (age >= KEPT_FOR).then_some("a day has passed").or(space.why_too_full()) else {
                 return Ok(true);
