@@ -260,3 +260,31 @@ fn a_rule_with_a_wildcard_keeps_the_names_of_its_projects_free() {
 
     bea.up(&file("old-invoices_data")).ok();
 }
+
+#[test]
+fn a_lowered_rule_keeps_a_deployer_from_starting_their_service_with_its_gpus() {
+    let team = Team::in_lab(ShopLab::with_gpus(2), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 2"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{web: {{{IDLE}}}, llm: {{{IDLE}, gpus: [{{count: 2}}]}}}}")).ok();
+
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 1"));
+    ci.sh("hoist compose start; hoist compose restart llm; hoist compose stop").ok();
+
+    for command in ["compose start", "start shop-llm-1", "restart shop-llm-1", "compose restart llm"] {
+        ci.is_refused(command, "may have 1 GPUs, and asks for 2");
+    }
+    ci.hoist("compose start web").ok();
+}
+
+#[test]
+fn a_deployer_starts_a_service_to_which_an_admin_has_given_gpus() {
+    let team = Team::in_lab(ShopLab::with_gpus(1), 1);
+    team.set_rules(RULES);
+    team.up(&format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}]}}}}")).ok();
+    let ci = team.user("ci", "shop");
+
+    ci.sh("for command in stop start restart; do hoist compose -p shop $command; done").ok();
+
+    ci.wait_for("ps --format {{.Names}}", "shop-llm-1");
+}

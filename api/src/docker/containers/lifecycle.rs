@@ -27,7 +27,7 @@ async fn check_place_in_queue(state: &ApiState, id: &str, params: &QueryParams) 
         return Ok(());
     }
 
-    Err(ApiError::conflict("the container has to wait for its turn in the queue: use \"hoist compose start\""))
+    Err(ApiError::conflict("the container has given up its GPUs or its turn in the queue: use \"hoist compose start\""))
 }
 
 pub async fn start(

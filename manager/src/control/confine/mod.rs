@@ -6,7 +6,7 @@
 //! - `container` and `service`: the settings. `objects`: whose the volumes, networks, secrets and hosts are.
 //! - `request`: what must be refused before the daemon reads a file or fetches an image.
 //! - `standalone`: containers, volumes and networks that go straight to the engine, as for `compose run`.
-//! - `start`: existing containers that a user starts without the managers.
+//! - `start`: existing containers and services that a user starts again.
 //! - `job_images`: the other direction, in which a user of the queue asks for a project's image.
 
 mod container;

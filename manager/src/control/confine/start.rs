@@ -1,4 +1,5 @@
-//! `hoist start` and `hoist restart` go straight to the engine, which knows neither the queue nor the project's rule.
+//! Starts without a plan. `hoist start` and `hoist restart` go straight to the engine, which knows neither the queue nor
+//! the project's rule, and `compose start` uses definitions that were checked against the rule of an earlier time.
 
 use hoist_proto::{
     label,
@@ -6,7 +7,7 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, Tables};
 
-use super::{FoundObjects, service::gpus_of};
+use super::{FoundObjects, Review, service::gpus_of};
 use crate::{
     control::{ControlApi, ControlError},
     tasks::newest_by_slot,
@@ -16,14 +17,16 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartPermission {
     Always,
-    /// With its exit it loses its place in the queue, which only its node knows of at once.
+    /// With its exit it loses its right to its GPUs. Only its node knows of the exit at once.
     WhileRunning,
 }
 
 /// What the managers' records say about a container.
 enum Standing {
-    /// It is a replica that the project's rule counts.
-    Counted,
+    /// It is a running replica that the project's rule counts.
+    Running,
+    /// It is such a replica that does not run.
+    Stopped,
     /// It is a replica that has its turn in the queue.
     Admitted,
     /// Its service has given up its place in the queue, or waits for one.
@@ -37,15 +40,24 @@ fn standing(tables: &Tables, project: &str, container: &str) -> Standing {
     let is_running = |task: &Task| task.desired <= TaskState::Running && task.status.state == TaskState::Running;
     let mut tasks = tables.tasks().by(RecordIndex::Project, project);
     if let Some(task) = tasks.find(|task| is_its_task(task) && is_running(task)) {
-        return if task.spec.queue.is_some() { Standing::Admitted } else { Standing::Counted };
+        return if task.spec.queue.is_some() { Standing::Admitted } else { Standing::Running };
     }
 
     let services = tables.services().by(RecordIndex::Project, project);
     let mut replicas = services.flat_map(|service| newest_by_slot(tables, &service.id).into_values());
     match replicas.find(|task| is_its_task(task)) {
         Some(task) if task.spec.queue.is_some() => Standing::OutsideQueue,
-        Some(_) => Standing::Counted,
+        Some(_) => Standing::Stopped,
         None => Standing::Unknown,
+    }
+}
+
+impl Review<'_> {
+    /// Checks a service's container that starts again. What an admin has deployed is not bound by the rule.
+    pub(in crate::control) fn started(&mut self, container: &ContainerSpec) {
+        if container.fence.is_some() && gpus_of(container) > 0 {
+            self.gpus(0);
+        }
     }
 }
 
@@ -64,9 +76,12 @@ impl ControlApi {
         let refusal = |why: &str| {
             Err(ControlError::Forbidden(format!("{why}: start its service with \"hoist compose -p {project} start\"")))
         };
+        let review_replica = || self.review(confinement, &FoundObjects::default(), |review| review.started(spec));
 
         match self.inner.store.view(|tables| standing(tables, project, id)) {
-            Standing::Counted => Ok(StartPermission::Always),
+            Standing::Running if review_replica().is_err() => Ok(StartPermission::WhileRunning),
+            Standing::Running => Ok(StartPermission::Always),
+            Standing::Stopped => review_replica().map(|()| StartPermission::Always),
             Standing::Admitted => Ok(StartPermission::WhileRunning),
             Standing::OutsideQueue => refusal("the container has to wait for its turn in the queue"),
             Standing::Unknown if gpus == 0 => Ok(StartPermission::Always),

@@ -14,7 +14,7 @@ use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 use tokio::sync::mpsc;
 
 use super::file_dependencies;
-use crate::control::confine::Review;
+use crate::control::confine::{FoundObjects, Review};
 use crate::control::{
     ControlApi, ControlError, EventStream, limits,
     watch::{OperationFailure, all_gone, all_stopped},
@@ -140,6 +140,7 @@ impl ControlApi {
                     add_dependencies(tx, &mut services);
                 }
                 services.retain(|service| !is_settled_step(tx, service));
+                self.review_start(tx, name, &services)?;
                 for service in &services {
                     start(tx, service)?;
                     if options.no_deps && waits_for_others(tx, service, &services) {
@@ -153,6 +154,23 @@ impl ControlApi {
         let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         self.watch_up(&mut watcher, &ids, options.wait, options.wait_timeout).await?;
         self.report_ready(&ids, events).await;
+        Ok(())
+    }
+
+    /// Refuses to start what the project's rule no longer allows.
+    fn review_start(&self, tables: &Tables, project: &str, services: &[Arc<Service>]) -> Result<(), ControlError> {
+        let Some(confinement) = self.confinement_in(tables, project)? else { return Ok(()) };
+        let is_started = |service: &Service| {
+            let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+            service.spec.lifecycle == ServiceLifecycle::Running && wanted.all(|task| !task.status.state.is_final())
+        };
+
+        let found = FoundObjects::new();
+        for service in services.iter().filter(|service| !is_started(service)) {
+            let mut review = Review::new(tables, &confinement, &found);
+            review.started(&service.spec.task.container);
+            review.finish()?;
+        }
         Ok(())
     }
 
