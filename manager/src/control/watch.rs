@@ -33,7 +33,8 @@ use crate::{ProgressEvent, tasks::is_lost};
 pub(crate) use label::label;
 use order::StartOrder;
 pub(crate) use outcome::{
-    OperationProgress, all_containers_gone, all_gone, all_published, all_stopped, all_up, is_stuck, left_running,
+    OperationProgress, all_containers_gone, all_gone, all_published, all_restored, all_stopped, all_up, is_stuck,
+    left_running,
 };
 use removals::RemovalOutcome;
 pub(crate) use removals::RemovalReports;

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    id::{ServiceId, TaskId},
-    spec::{Automation, CheckpointPhase, DataCheckpoint, HealthState, ServiceLifecycle, Task, UpdateState},
+    id::{NodeId, ServiceId, TaskId},
+    spec::{
+        Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, Task, TaskState,
+        UpdateState,
+    },
 };
 use hoist_store::{StoreError, Tables, Tx};
 
@@ -63,6 +66,19 @@ pub(crate) fn is_on_trial(tables: &Tables, task: &Task) -> bool {
             && *checkpoint.spec_hash == *task.spec_hash
             && !checkpoint.volumes.is_empty()
     })
+}
+
+/// Returns whether a service's new release has been let at its data, and has not been ready yet.
+pub(crate) fn has_begun_trial(tables: &Tables, service: &Service) -> bool {
+    let mut tasks = tables.tasks_of(&service.id).filter(|task| task.spec_hash == service.spec_hash);
+    service.spec.lifecycle == ServiceLifecycle::Running
+        && tasks.any(|task| task.desired >= TaskState::Running && is_on_trial(tables, task))
+}
+
+/// Returns the nodes on which a service's volumes are about to be restored.
+pub(crate) fn nodes_to_restore<'a>(tables: &'a Tables, id: &ServiceId) -> impl Iterator<Item = &'a NodeId> + use<'a> {
+    let is_due = matches!(next_step(tables, id), Some(CheckpointStep::BeginRestore | CheckpointStep::Restore(_)));
+    of(tables, id).filter(|_| is_due).into_iter().flat_map(|checkpoint| checkpoint.volumes.keys())
 }
 
 /// Opens the ports of a service's tasks.

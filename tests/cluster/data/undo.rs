@@ -237,3 +237,18 @@ fn a_release_that_is_created_and_then_restarted_is_undone() {
 
     shop.wait_for("m1", "compose history --format {{.Outcome}}", "rolled back");
 }
+
+#[test]
+fn stopping_a_release_on_trial_restores_the_data() {
+    let shop = machine_with_broken_rebuild();
+    thread::scope(|scope| {
+        scope.spawn(|| shop.m1("up -d"));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+        shop.m1("compose stop").ok();
+
+        assert_eq!(shop.m1("run --rm -v shop_data:/data:ro busybox cat /data/rows").ok(), "good\n");
+    });
+
+    shop.m1("compose start").ok();
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}

@@ -17,8 +17,9 @@ use super::file_dependencies;
 use crate::control::confine::{FoundObjects, Review};
 use crate::control::{
     ControlApi, ControlError, EventStream, limits,
-    watch::{OperationFailure, all_gone, all_stopped},
+    watch::{OperationFailure, all_gone, all_restored, all_stopped},
 };
+use crate::placement::checkpoints;
 use crate::routes;
 use crate::tasks::{self, release};
 
@@ -117,7 +118,8 @@ impl ControlApi {
             })
             .await?;
         let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-        self.follow_ending(&before, events, watcher.watch_until(|tables, _| all_stopped(tables, &ids))).await
+        self.follow_ending(&before, events, watcher.watch_until(|tables, _| all_stopped(tables, &ids))).await?;
+        watcher.watch_until(|tables, _| all_restored(tables, &ids)).await
     }
 
     async fn run_start(
@@ -294,12 +296,14 @@ impl ControlApi {
     }
 }
 
-/// Rolls back a routed release that is stopped beside its predecessor, so that `start` brings back what has served.
+/// Rolls back a release that is stopped before it has proved itself, so that `start` brings back what has served: a routed
+/// one beside its predecessor, or one whose writes `undo_data` can still undo.
 fn give_up_unproven_release(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
     let Some(service) = tx.services().get(id).cloned() else { return Ok(()) };
     let has_predecessor =
         tx.tasks_of(id).any(|task| task.desired == TaskState::Running && task.spec_hash != service.spec_hash);
-    let is_due = has_predecessor && release::is_routed(&service) && release::may_be_rolled_back(&service);
+    let is_unproven = has_predecessor && release::is_routed(&service) || checkpoints::has_begun_trial(tx, &service);
+    let is_due = is_unproven && release::may_be_rolled_back(&service);
     let Some(previous) =
         service.previous.clone().filter(|spec| is_due && tasks::missing_record(tx, &spec.task).is_none())
     else {

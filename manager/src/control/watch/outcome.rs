@@ -349,6 +349,18 @@ pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Op
     }
 }
 
+/// Checks whether `undo_data` has restored the volumes of the services that were rolled back.
+pub(crate) fn all_restored(tables: &Tables, services: &BTreeSet<ServiceId>) -> OperationProgress {
+    let mut nodes = services.iter().flat_map(|id| checkpoints::nodes_to_restore(tables, id));
+    let Some(id) = nodes.find(|id| tables.nodes().get(id).is_some()) else { return OperationProgress::Done };
+
+    if tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Down) {
+        OperationProgress::Failed(format!("undo_data has yet to restore volumes on {}", unreachable_hint(tables, id)))
+    } else {
+        OperationProgress::Pending("volumes are being restored".to_owned())
+    }
+}
+
 /// Explains that a container with data, or one that must not run twice, cannot be stopped now. Stateless ones on a node that
 /// is down have been replaced, and are stopped when it returns.
 fn out_of_reach(tables: &Tables, task: &Task) -> Option<String> {
