@@ -229,20 +229,35 @@ pub(crate) fn forget_if_gone(tx: &mut Tx<'_>, project: &str) -> Result<(), Store
 
 /// Returns the project's definitions with the ids of their images, because a name may refer to another image later.
 pub(crate) fn present(tables: &Tables, project: &str) -> Vec<ServiceSpec> {
+    let recorded = difference::by_name(last_recorded(tables, project));
+    definitions(tables, project, |service| {
+        image_among(tables, service, recorded.get(service.spec.name.as_str()).copied())
+    })
+}
+
+/// Returns the image with which a service was deployed, even if it has no container now.
+pub(crate) fn present_image(tables: &Tables, service: &Service) -> Option<TaskImage> {
+    let project = service.spec.compose.as_ref().map(|origin| &origin.project);
+    let recorded = project.map_or(&[][..], |project| last_recorded(tables, project));
+    image_among(tables, service, recorded.iter().find(|spec| spec.name == service.spec.name))
+}
+
+fn last_recorded<'a>(tables: &'a Tables, project: &str) -> &'a [ServiceSpec] {
     // A hash does not cover the image, so that of a release that was rolled back can be used again.
     let mut revisions = tables.revisions_of(project).into_iter();
     let newest = revisions.rfind(|revision| revision.outcome() != Some(RevisionOutcome::RolledBack));
-    let recorded = difference::by_name(newest.map_or(&[], |revision| &revision.services));
+    newest.map_or(&[], |revision| &revision.services)
+}
 
-    definitions(tables, project, |service| {
-        let same = recorded.get(service.spec.name.as_str()).filter(|spec| spec_hash(spec) == service.spec_hash);
-        let noted = same.and_then(|spec| spec.task.image.clone());
+/// Chooses among the images of a service's definition, its record in a revision, and its containers.
+fn image_among(tables: &Tables, service: &Service, recorded: Option<&ServiceSpec>) -> Option<TaskImage> {
+    let same = recorded.filter(|spec| spec_hash(spec) == service.spec_hash);
+    let noted = same.and_then(|spec| spec.task.image.clone());
 
-        // Nodes may run different images of one name; the choice among them must not change.
-        let running = running_images(tables, service);
-        let confirmed = noted.filter(|noted| running.is_empty() || running.iter().any(|image| image.id == noted.id));
-        service.spec.task.image.clone().or(confirmed).or(running.into_iter().next())
-    })
+    // Nodes may run different images of one name; the choice among them must not change.
+    let running = running_images(tables, service);
+    let confirmed = noted.filter(|noted| running.is_empty() || running.iter().any(|image| image.id == noted.id));
+    service.spec.task.image.clone().or(confirmed).or(running.into_iter().next())
 }
 
 fn definitions(tables: &Tables, project: &str, image: impl Fn(&Service) -> Option<TaskImage>) -> Vec<ServiceSpec> {

@@ -77,8 +77,12 @@ fn begin(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
 
 /// The first step stops the service, so it waits until the new release could start.
 fn has_due_step(tables: &Tables, id: &ServiceId) -> bool {
-    let is_early =
-        || tables.services().get(id).is_some_and(|service| tasks::release::awaits_dependencies(tables, service));
+    let is_early = || {
+        tables.services().get(id).is_some_and(|service| {
+            tasks::release::awaits_dependencies(tables, service)
+                || checkpoints::trial_without_replicas(tables, service).is_some()
+        })
+    };
     checkpoints::next_step(tables, id).is_some_and(|step| step != CheckpointStep::Begin || !is_early())
 }
 

@@ -9,7 +9,10 @@ use hoist_proto::{
 
 use super::{ReconcileStep, decide::ReconcileContext, handover, rejection, slot::ServiceSlot, update::note_progress};
 use crate::{
-    placement,
+    placement::{
+        self,
+        checkpoints::{self, TrialWithoutReplicas},
+    },
     tasks::{self, release, saturating_add_time},
 };
 
@@ -27,6 +30,10 @@ pub(super) fn find(
     // An update that cannot begin needs no pause, and goes on once the obstacle is gone.
     if of_tasks.is_some() || !release::may_be_rolled_back(service) {
         return of_tasks;
+    }
+
+    if checkpoints::trial_without_replicas(context.tables, service) == Some(TrialWithoutReplicas::Abandoned) {
+        return Some("it was scaled to zero before it was ready".to_owned());
     }
 
     if slots.iter().all(|slot| !slot.wanted)
@@ -161,7 +168,10 @@ pub(super) fn react(context: &mut ReconcileContext<'_>, service: &Service, confi
         previous = None;
     }
     match (config.failure_action, previous, rolling_back) {
-        (FailureAction::Rollback, Some(previous), false) => {
+        (FailureAction::Rollback, Some(mut previous), false) => {
+            if checkpoints::trial_without_replicas(context.tables, service).is_some() {
+                previous.mode = service.spec.mode;
+            }
             changed = tasks::rolled_back(service, *previous, context.now, failure.clone());
         }
         _ => {

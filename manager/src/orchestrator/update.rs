@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     marks::MANUAL_ROLLBACK_MESSAGE,
+    placement::checkpoints,
     tasks::{
         self, Uptime,
         release::{self, has_failed},
@@ -129,7 +130,8 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     }
 
     // A sleeping service is woken for its update, so that the new release is watched like any other.
-    note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored || service.spec.is_asleep());
+    let is_untried = service.spec.is_asleep() || checkpoints::trial_without_replicas(tables, service).is_some();
+    note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored || is_untried);
 }
 
 /// Empties a slot that is not wanted. A sleeping service keeps its containers, with their logs.

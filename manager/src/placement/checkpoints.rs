@@ -7,8 +7,8 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, Task, TaskState,
-        UpdateState,
+        Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, ServiceMode, Task,
+        TaskState, UpdateState,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -73,6 +73,29 @@ pub(crate) fn has_begun_trial(tables: &Tables, service: &Service) -> bool {
     let mut tasks = tables.tasks_of(&service.id).filter(|task| task.spec_hash == service.spec_hash);
     service.spec.lifecycle == ServiceLifecycle::Running
         && tasks.any(|task| task.desired >= TaskState::Running && is_on_trial(tables, task))
+}
+
+/// Where the update of a service stands that a user has scaled to zero. Having no replica that fails proves nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TrialWithoutReplicas {
+    /// The new release has not had the data. Its trial begins with the next replica.
+    Postponed,
+    /// The new release may have written, and will not get ready any more.
+    Abandoned,
+}
+
+pub(crate) fn trial_without_replicas(tables: &Tables, service: &Service) -> Option<TrialWithoutReplicas> {
+    let is_scaled_to_zero = service.spec.mode == ServiceMode::Replicated { replicas: 0 } && !service.spec.is_asleep();
+    if !is_scaled_to_zero || !is_changing_image(service) {
+        return None;
+    }
+
+    let own = of(tables, &service.id).filter(|checkpoint| checkpoint.spec_hash == service.spec_hash);
+    match own.map(|checkpoint| checkpoint.phase) {
+        None | Some(CheckpointPhase::Saving | CheckpointPhase::Restoring) => Some(TrialWithoutReplicas::Postponed),
+        Some(CheckpointPhase::Saved) => Some(TrialWithoutReplicas::Abandoned),
+        Some(CheckpointPhase::Obsolete) => None,
+    }
 }
 
 /// Returns the nodes on which a service's volumes are about to be restored.

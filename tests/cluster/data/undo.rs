@@ -5,6 +5,7 @@ use std::{thread, time::Duration};
 use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
 
 const UPDATE_STATE: &str = "service inspect -f '{{.UpdateStatus.State}}' shop_db";
+const READ_ROWS: &str = "run --rm -v shop_data:/data:ro busybox cat /data/rows";
 
 /// Long enough for a node to save since when a task runs.
 const SAVE_TIME: Duration = Duration::from_secs(3);
@@ -246,9 +247,46 @@ fn stopping_a_release_on_trial_restores_the_data() {
         shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
         shop.m1("compose stop").ok();
 
-        assert_eq!(shop.m1("run --rm -v shop_data:/data:ro busybox cat /data/rows").ok(), "good\n");
+        assert_eq!(shop.m1(READ_ROWS).ok(), "good\n");
     });
 
     shop.m1("compose start").ok();
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}
+
+#[test]
+fn a_new_image_is_undone_after_the_service_had_no_replicas() {
+    for script in ["hoist up -d", "hoist up -d --scale db=0; hoist compose scale db=1"] {
+        let shop = machine_with_broken_rebuild();
+        shop.shell("m1", "for count in 0 0 1 0; do hoist compose scale db=$count; done").ok();
+        assert_eq!(shop.m1(READ_ROWS).ok(), "good\ngood\n", "scaling deploys nothing");
+
+        assert!(shop.shell("m1", script).fails(1).contains("rolled back"), "{script}");
+
+        assert!(wait_until(|| shop.m1(READ_ROWS).stdout == "good\ngood\n"), "{script}");
+    }
+}
+
+#[test]
+fn scaling_a_release_on_trial_to_zero_restores_the_data() {
+    let shop = machine_with_broken_rebuild();
+    thread::scope(|scope| {
+        let update = scope.spawn(|| shop.m1("up -d"));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+
+        shop.m1("compose scale db=0");
+
+        assert!(update.join().unwrap().fails(1).contains("scaled to zero before it was ready"));
+    });
+
+    assert!(wait_until(|| shop.m1(READ_ROWS).stdout == "good\n"));
+    assert_eq!(shop.m1("compose ps -q").ok(), "");
+}
+
+#[test]
+fn a_drill_runs_the_deployed_image() {
+    let shop = machine_with_broken_rebuild();
+    shop.m1("backup run shop").ok();
+
+    shop.m1("backup drill shop_db --command 'test -z \"$RELEASE\"'").ok();
 }

@@ -24,6 +24,7 @@ use crate::{
     backup_reports::{self, ReportTopic},
     claims,
     control::ControlError,
+    revisions,
 };
 
 const DEFAULT_DRILL_TIMEOUT: Duration = Duration::from_mins(2);
@@ -52,8 +53,11 @@ fn by_replica<'a>(service: &str, entries: &'a [CatalogEntry]) -> Vec<ReplicaBack
 
 /// Returns a service's container, with the content of its secrets and configs.
 fn container_of(tables: &Tables, name: &str) -> Result<ContainerSpec, ControlError> {
-    let task = &existing_service(tables, name).ok_or_else(|| ControlError::NoSuchService(name.to_owned()))?.spec.task;
-    let mut container = ContainerSpec { image: task.image_key().to_owned(), ..task.container.clone() };
+    let service = existing_service(tables, name).ok_or_else(|| ControlError::NoSuchService(name.to_owned()))?;
+    let mut container = service.spec.task.container.clone();
+    if let Some(deployed) = revisions::present_image(tables, service) {
+        container.image = deployed.id;
+    }
 
     for file in &mut container.files {
         let FileContent::Stored(id) = &file.content else { continue };

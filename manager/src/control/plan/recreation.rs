@@ -11,10 +11,12 @@ use hoist_proto::{
 use super::{
     ProjectPlanner, existing,
     service::{MOUNTED_IMAGE_PREFIX, slots},
+    undo_data,
 };
 use crate::{
     hash::spec_hash,
-    tasks::{deployed_image, is_on_one_machine, release},
+    revisions,
+    tasks::{deployed_image, is_on_one_machine, newest_by_slot, release},
 };
 
 /// Which of a service's containers stay, and why the others are recreated.
@@ -64,9 +66,8 @@ pub(super) fn without_recreating(
 ) -> Replacement {
     // With `undo_data`, a new release must not write to the data before that has been saved. After a rollback, the
     // file may still describe the release that has failed.
-    let takes_new_release = is_on_one_machine(planner.tables, spec)
-        && !release::is_rolled_back(there)
-        && !spec.follow.as_ref().is_some_and(|policy| policy.undoes_data);
+    let keeps_release = release::is_rolled_back(there) || undo_data::is_requested(spec);
+    let takes_new_release = is_on_one_machine(planner.tables, spec) && !keeps_release;
 
     // As with Compose, a container that has to be created anyway gets the image that has the name now.
     let named = planner.known.images.get(&spec.task.container.image).filter(|_| takes_new_release);
@@ -79,7 +80,13 @@ pub(super) fn without_recreating(
 
     let is_changed = spec_hash(spec) != there.spec_hash;
     if tasks.values().all(|task| planner.known.lacks_container_of(task)) {
-        return if is_changed { Replacement { kept: BTreeSet::new(), cause: None } } else { existing };
+        if is_changed {
+            return Replacement { kept: BTreeSet::new(), cause: None };
+        }
+        if keeps_release && let Some(deployed) = revisions::present_image(planner.tables, there) {
+            spec.task.image = Some(deployed);
+        }
+        return existing;
     }
 
     let can_mix = takes_new_release && tasks.values().all(|task| planner.known.container_of(task).is_some());
@@ -183,10 +190,14 @@ fn recreate_cause(
     }
     let image = planner.known.images.get(&spec.task.container.image)?;
     let is_pinned_here = spec.task.image.is_some() && is_on_one_machine(planner.tables, spec);
-    let mut ids =
+    let of_tasks =
         tasks.values().filter_map(|task| deployed_image::image_of(task).or(is_pinned_here.then_some("its name")));
 
-    let other = ids.find(|id| id != image)?;
+    // The data outlives the containers, so for `undo_data` another image is an update even if there is none to replace.
+    let is_data_alone = undo_data::is_requested(spec) && newest_by_slot(planner.tables, &there.id).is_empty();
+    let of_data = if is_data_alone { revisions::present_image(planner.tables, there) } else { None };
+
+    let other = of_tasks.chain(of_data.as_ref().map(|deployed| deployed.id.as_str())).find(|id| id != image)?;
     spec.task.force_update += 1;
     let short = |id: &str| id.trim_start_matches("sha256:").chars().take(12).collect::<String>();
     Some(format!("the image changed from {} to {}", short(other), short(image)))

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
-    protocol_version, routes,
+    protocol_version, revisions, routes,
     tasks::{
         distinguish_release, is_on_one_machine, newest_by_slot,
         release::{has_run, is_step_of_rolled_back, is_unproven, rollback_target},
@@ -331,7 +331,8 @@ pub(super) fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut
     if changed {
         undo_data::note_image(planner, &mut spec);
         if there.previous.is_none() || is_worth_returning_to(planner, &there) {
-            service.previous = rollback_target(planner.tables, &there, with_exact_image(&there.spec, &tasks));
+            service.previous =
+                rollback_target(planner.tables, &there, with_exact_image(planner.tables, &there, &tasks));
         }
         service.update = replaces_all.then(|| UpdateStatus {
             state: UpdateState::Updating,
@@ -383,12 +384,12 @@ fn is_worth_returning_to(planner: &ProjectPlanner<'_>, release: &Service) -> boo
 }
 
 /// Returns a definition with the id of the image that its tasks run, because a build may have moved the name to another one.
-fn with_exact_image(spec: &ServiceSpec, tasks: &BTreeMap<u32, &Task>) -> ServiceSpec {
-    let mut spec = spec.clone();
+fn with_exact_image(tables: &Tables, service: &Service, tasks: &BTreeMap<u32, &Task>) -> ServiceSpec {
+    let mut spec = service.spec.clone();
     let running = tasks
         .values()
         .find_map(|task| Some(TaskImage { id: task.status.image_id.as_ref()?.to_string(), node: task.node.clone()? }));
-    spec.task.image = spec.task.image.or(running);
+    spec.task.image = spec.task.image.or(running).or_else(|| revisions::present_image(tables, service));
     spec
 }
 

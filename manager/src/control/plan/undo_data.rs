@@ -10,7 +10,7 @@ use hoist_store::Tables;
 use super::ProjectPlanner;
 use crate::{control::ControlError, hash::spec_hash, placement::moves, protocol_version, tasks};
 
-fn is_requested(spec: &ServiceSpec) -> bool {
+pub(super) fn is_requested(spec: &ServiceSpec) -> bool {
     // A `pre_start` step has its service's settings.
     let is_step = spec.task.container.labels.contains_key(PRE_START_OF);
     !is_step && spec.follow.as_ref().is_some_and(|policy| policy.undoes_data)
