@@ -288,3 +288,21 @@ fn a_deployer_starts_a_service_to_which_an_admin_has_given_gpus() {
 
     ci.wait_for("ps --format {{.Names}}", "shop-llm-1");
 }
+
+#[test]
+fn gpus_that_a_rollback_could_take_back_go_to_no_other_service() {
+    let team = Team::in_lab(ShopLab::with_gpus(2), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 1"));
+    let ci = team.user("ci", "shop");
+    let up = |first: &str, second: &str| {
+        let update = "deploy: {update_config: {failure_action: rollback, monitor: 1s}}";
+        ci.up(&format!("services: {{first: {{{IDLE}, {update}, {first}}}, second: {{{IDLE}, {second}}}}}"))
+    };
+    let gpu = "gpus: [{count: 1}]";
+    up(gpu, "").ok();
+
+    assert!(up("", gpu).fails(1).contains("would have 2 GPUs"));
+
+    up("", "").ok();
+    up("", gpu).ok();
+}

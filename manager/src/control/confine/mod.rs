@@ -4,12 +4,14 @@
 //! type apart without `..`, so a new field does not compile until someone has decided whether it is harmless.
 //!
 //! - `container` and `service`: the settings. `objects`: whose the volumes, networks, secrets and hosts are.
+//! - `gpus`: what all of a project's containers have together.
 //! - `request`: what must be refused before the daemon reads a file or fetches an image.
 //! - `standalone`: containers, volumes and networks that go straight to the engine, as for `compose run`.
 //! - `start`: existing containers and services that a user starts again.
 //! - `job_images`: the other direction, in which a user of the queue asks for a project's image.
 
 mod container;
+mod gpus;
 mod job_images;
 mod objects;
 mod request;

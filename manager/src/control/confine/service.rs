@@ -5,22 +5,12 @@ use std::{collections::BTreeMap, path::Path};
 use hoist_convert::DesiredProject;
 use hoist_proto::spec::{
     BackupMode, BackupPolicy, ContainerSpec, ENCRYPTED_OPTION, IpamSpec, MountKind, NetworkSpec, OVERLAY_DRIVER,
-    ResourceKind, Route, ServiceLifecycle, ServiceMode, ServiceQueueSettings, ServiceSpec, TaskSpec, VolumeSpec,
+    ResourceKind, Route, ServiceLifecycle, ServiceQueueSettings, ServiceSpec, TaskSpec, VolumeSpec,
 };
 use hoist_store::RecordIndex;
 
-use super::{Review, container::gpus_in};
+use super::{Review, gpus::gpus_of};
 use crate::revisions;
-
-/// Returns how many GPUs a container has.
-pub(super) fn gpus_of(container: &ContainerSpec) -> u64 {
-    container.resources.all_requests().iter().filter_map(gpus_in).fold(0, u64::saturating_add)
-}
-
-/// Returns whether the queue counts a service's GPUs against a user's quota, which `queued_gpus` requires.
-pub(super) fn is_charged(queue: Option<&ServiceQueueSettings>) -> bool {
-    queue.is_some_and(|queue| queue.user.is_some())
-}
 
 impl<'a> Review<'a> {
     /// Checks the planned services, and what they have together with the project's others.
@@ -198,44 +188,6 @@ impl<'a> Review<'a> {
             {
                 self.own_service(&auth.service);
             }
-        }
-    }
-
-    /// Checks that all the project's containers, and some beside its services, have no more GPUs than it may.
-    pub(super) fn gpus(&mut self, of_others: u64) {
-        let most_tasks = |spec: &ServiceSpec| match spec.mode {
-            ServiceMode::Replicated { replicas } => {
-                let awake = spec
-                    .sleep_after
-                    .and(spec.compose.as_ref())
-                    .map(|origin| origin.replicas_in_file.unwrap_or(1).max(1));
-                u64::from(replicas.max(spec.autoscale.map_or(0, |policy| policy.max)).max(awake.unwrap_or(0)))
-            }
-            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-                max_concurrent.max(total_completions).into()
-            }
-            ServiceMode::Global | ServiceMode::GlobalJob => self.tables.nodes().len() as u64,
-        };
-
-        let most_gpus = |spec: &ServiceSpec| gpus_of(&spec.task.container).saturating_mul(most_tasks(spec));
-        let in_queue = self.services().filter(|spec| is_charged(spec.task.queue.as_deref()));
-        let all = self.services().map(most_gpus).fold(of_others, u64::saturating_add);
-        let charged = in_queue.map(most_gpus).fold(0, u64::saturating_add);
-
-        let limits = &self.confinement.limits;
-        let wanted = all - charged.min(limits.queued_gpus.into());
-        if wanted > limits.gpus.into() && limits.queued_gpus > 0 {
-            self.refusals.push(format!(
-                "project {} may have {} GPUs in services with x-hoist-queue: {{user: {}}} and {} others, and asks for {all}: see \
-                 queued_gpus and gpus in projects.{} of the access rules",
-                self.confinement.project, limits.queued_gpus, self.confinement.rights.user, limits.gpus, self.confinement.entry
-            ));
-        } else if wanted > limits.gpus.into() {
-            let key = if charged == all { "queued_gpus" } else { "gpus" };
-            self.refusals.push(format!(
-                "project {} may have {} GPUs, and asks for {wanted}: an admin can set {key}: {wanted} in projects.{} of the access rules",
-                self.confinement.project, self.confinement.limits.gpus, self.confinement.entry
-            ));
         }
     }
 

@@ -10,8 +10,8 @@ use hoist_proto::{
 
 use super::{
     FoundObjects, Review,
+    gpus::{gpus_of, is_charged},
     objects::{Owner, owner},
-    service::{gpus_of, is_charged},
 };
 use crate::control::{ControlApi, ControlError};
 

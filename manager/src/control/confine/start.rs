@@ -7,7 +7,7 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, Tables};
 
-use super::{FoundObjects, Review, service::gpus_of};
+use super::{FoundObjects, Review, gpus::gpus_of};
 use crate::{
     control::{ControlApi, ControlError},
     tasks::newest_by_slot,

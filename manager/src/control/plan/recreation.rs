@@ -89,7 +89,12 @@ pub(super) fn without_recreating(
         return existing;
     }
 
-    let can_mix = takes_new_release && tasks.values().all(|task| planner.known.container_of(task).is_some());
+    // A project's rule counts GPUs by the definition, which the containers that stay would no longer have.
+    let hides_gpus = planner.known.confinement.is_some()
+        && (there.spec.task.container.resources.all_requests() != spec.task.container.resources.all_requests()
+            || there.spec.task.queue != spec.task.queue);
+    let can_mix =
+        takes_new_release && !hides_gpus && tasks.values().all(|task| planner.known.container_of(task).is_some());
     let grows = slots(spec.mode) > slots(there.spec.mode);
     if can_mix && (grows || is_stand_in(&there.spec)) {
         return existing;
