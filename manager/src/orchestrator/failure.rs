@@ -35,6 +35,10 @@ pub(super) fn find(
     if checkpoints::trial_without_replicas(context.tables, service) == Some(TrialWithoutReplicas::Abandoned) {
         return Some("it was scaled to zero before it was ready".to_owned());
     }
+    let mut all = slots.iter().flat_map(|slot| &slot.tasks);
+    if let Some(task) = all.find(|task| checkpoints::has_ended_unready(context.tables, task)) {
+        return Some(format!("container {} was stopped before it was ready", task.name));
+    }
 
     if slots.iter().all(|slot| !slot.wanted)
         && release::is_routed(service)

@@ -130,7 +130,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     }
 
     // A sleeping service is woken for its update, so that the new release is watched like any other.
-    let is_untried = service.spec.is_asleep() || checkpoints::trial_without_replicas(tables, service).is_some();
+    let is_untried = service.spec.is_asleep() || checkpoints::awaits_readiness(tables, service);
     note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored || is_untried);
 }
 

@@ -75,6 +75,28 @@ pub(crate) fn has_begun_trial(tables: &Tables, service: &Service) -> bool {
         && tasks.any(|task| task.desired >= TaskState::Running && is_on_trial(tables, task))
 }
 
+/// Returns whether an update must not complete, because that would give up the copy before the new release has been ready.
+pub(crate) fn awaits_readiness(tables: &Tables, service: &Service) -> bool {
+    let is_saved = of(tables, &service.id).is_some_and(|checkpoint| {
+        checkpoint.phase == CheckpointPhase::Saved && checkpoint.spec_hash == service.spec_hash
+    });
+    let has_done_its_work = |task: &Task| task.spec_hash == service.spec_hash && has_completed_unchecked(task);
+
+    is_saved && !tables.tasks_of(&service.id).any(|task| has_done_its_work(task))
+        || trial_without_replicas(tables, service).is_some()
+}
+
+/// Returns whether a task on trial has ended without a failure, as after `kill` or `hoist stop`, and cannot get ready any more.
+pub(crate) fn has_ended_unready(tables: &Tables, task: &Task) -> bool {
+    let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Shutdown);
+    has_ended && task.desired == TaskState::Running && !has_completed_unchecked(task) && is_on_trial(tables, task)
+}
+
+/// For a program without a check, exiting with 0 is all the proof that there can be.
+fn has_completed_unchecked(task: &Task) -> bool {
+    task.status.state == TaskState::Complete && task.status.health == HealthState::None
+}
+
 /// Where the update of a service stands that a user has scaled to zero. Having no replica that fails proves nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TrialWithoutReplicas {

@@ -164,7 +164,7 @@ impl RevisionCheck<'_> {
                 return Progress::RolledBack(why);
             }
             if status.watched.contains(&recorded.name) {
-                progress = progress.min(self.service_progress(&recorded.name));
+                progress = progress.min(self.service_progress(recorded));
             } else if self.tables.services().named(&recorded.name).is_some_and(|service| may_be_rolled_back(service)) {
                 progress = progress.min(Progress::Started);
             }
@@ -185,10 +185,12 @@ impl RevisionCheck<'_> {
         })
     }
 
-    fn service_progress(&mut self, name: &str) -> Progress {
-        let present = self.tables.services().named(name);
+    fn service_progress(&mut self, recorded: &ServiceSpec) -> Progress {
+        let present = self.tables.services().named(&recorded.name);
         let Some(service) = present.filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed) else {
-            return Progress::Stopped;
+            // A later `up` must not take a release whose writes were undone for the one that the data belongs to.
+            let undoes_data = recorded.follow.as_ref().is_some_and(|policy| policy.undoes_data);
+            return if undoes_data { Progress::NotStarted } else { Progress::Stopped };
         };
 
         let runs = service.spec.lifecycle == ServiceLifecycle::Running && !service.spec.is_asleep();

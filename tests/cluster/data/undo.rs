@@ -290,3 +290,24 @@ fn a_drill_runs_the_deployed_image() {
 
     shop.m1("backup drill shop_db --command 'test -z \"$RELEASE\"'").ok();
 }
+
+#[test]
+fn ending_the_container_of_a_release_on_trial_undoes_it() {
+    for script in ["hoist compose kill db", "hoist stop shop-db-1", "hoist rm -f shop-db-1"] {
+        during_trial(&machine_with_broken_rebuild(), script);
+    }
+}
+
+#[test]
+fn a_release_that_was_removed_on_trial_is_on_trial_again() {
+    let shop = machine_with_broken_rebuild();
+    thread::scope(|scope| {
+        scope.spawn(|| shop.m1("up -d"));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+        shop.m1("compose rm -sf").ok();
+    });
+
+    assert!(shop.m1("up -d").fails(1).contains("rolled back"));
+
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}

@@ -10,6 +10,7 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use super::{OperationFailure, OperationProgress, ProgressWatcher, labelled_event, outcome::is_routed_release};
+use crate::placement::checkpoints::{self, TrialWithoutReplicas};
 use crate::tasks::{
     self,
     release::{self, may_be_rolled_back},
@@ -90,7 +91,9 @@ fn all_accepted(tables: &Tables, services: &[ServiceId], since: Timestamp) -> Op
         }
 
         let is_watched = may_be_rolled_back(service) && !service.spec.task.is_stack() || is_routed_release(service);
-        if is_watched && service.spec.lifecycle == ServiceLifecycle::Running {
+        let is_postponed =
+            checkpoints::trial_without_replicas(tables, service) == Some(TrialWithoutReplicas::Postponed);
+        if is_watched && !is_postponed && service.spec.lifecycle == ServiceLifecycle::Running {
             let consequence = if may_be_rolled_back(service) { ", and is rolled back if it fails" } else { "" };
             progress = OperationProgress::Pending(format!(
                 "the update of service {:?} is still monitored{consequence}; see \"hoist compose ps\"",

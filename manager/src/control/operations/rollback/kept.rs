@@ -6,7 +6,7 @@ use hoist_proto::spec::{FileContent, MountKind, Route, Secret, ServiceLifecycle,
 use hoist_store::Tables;
 
 use crate::tasks::protection::route_for;
-use crate::{control::file_versions, hash::spec_hash, revisions::key};
+use crate::{control::file_versions, hash::spec_hash, placement::checkpoints, revisions::key};
 
 /// Gives the routes their present users and certificates, even if they have moved to another service. Returns warnings.
 pub(super) fn keep_route_credentials(
@@ -78,12 +78,14 @@ pub(super) fn unrestored(tables: &Tables, services: &[ServiceSpec]) -> Vec<Strin
                 .push(format!("service {service}: the content of these mounts is not restored: {}", live.join(", ")));
         }
 
-        for mount in spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume) {
+        let there = tables.services().named(&spec.name);
+        let is_undone = there.is_some_and(|there| checkpoints::has_begun_trial(tables, there));
+        for mount in spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Volume && !is_undone) {
             volumes
                 .insert(mount.named_volume().map_or_else(|| format!("{} of {service}", mount.target), str::to_owned));
         }
 
-        let Some(there) = tables.services().named(&spec.name) else { continue };
+        let Some(there) = there else { continue };
         if spec.clone().with_backups_of(&there.spec).labels != spec.labels {
             warnings.push(format!("service {service}: its backup policy is not restored"));
         }
