@@ -243,7 +243,7 @@ impl QueuePassView {
         let shape = &self.shapes[shape];
         let members = &self.partitions[shape.partition].1;
         let reason = why_unsatisfiable(&self.lab, shape, members)?;
-        if spec.each.requests.is_empty() {
+        if spec.each.requests.is_empty() || !members.contains(&true) {
             return Some(reason);
         }
         // For requests with more than a number of devices, the scheduler can give a better reason.

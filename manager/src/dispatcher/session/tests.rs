@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use hoist_proto::{clock, spec::Cluster, wire::SessionRequest};
 
 use super::*;
-use crate::{Manager, ManagerConfig, control::NoImages};
+use crate::{Manager, ManagerConfig, control::NoImages, dispatcher::running_machines::RunningMachines};
 
 async fn start_manager(dir: &Path, node: &NodeId) -> Manager {
     let config = ManagerConfig {
