@@ -207,10 +207,11 @@ fn a_task_stays_beside_its_database_while_only_the_daemon_is_away() {
     shop.m1("node update --availability pause m1").ok();
     shop.up("services:
   db: {image: busybox, init: true, command: sh -c 'echo rows >/data/rows; exec httpd -f -h /data', volumes: ['data:/data']}
-  web: {image: busybox, init: true, command: 'nc -ll -p 80 -e nc db 80', ports: ['8080:80']}
+  api: {image: busybox, init: true, command: 'nc -ll -p 80 -e nc db 80', networks: [default, front]}
+  web: {image: busybox, init: true, command: 'nc -ll -p 80 -e nc api 80', networks: [front], ports: ['8080:80']}
   apart: {image: busybox, init: true, command: sleep 1000, networks: [apart]}
-networks: {apart: {}}
-volumes: {data: {}}")
+networks: {apart: {}, front: {}}
+volumes: {data: {x-hoist-move: on-drain}}")
         .ok();
     shop.m1("node update --availability active m1").ok();
     let page = || shop.shell("m1", "curl -sf -m 5 http://10.213.0.1:8080/rows").stdout;
