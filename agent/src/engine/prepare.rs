@@ -157,7 +157,12 @@ impl EngineMachine {
                 let has_name = images.get(&container.image).await.is_ok_and(|named| named.id == image.id);
                 return Ok((!has_name).then(|| image.id.to_string()));
             }
-            tracing::warn!(task = task.name, deployed, "the deployed image was deleted; using {}", container.image);
+            tracing::warn!(
+                task = task.name,
+                deployed,
+                "this node lacks the deployed image; looking up {}",
+                container.image
+            );
         }
 
         let there = if container.platform.is_none() { images.get(&container.image).await.ok() } else { None };

@@ -1,7 +1,7 @@
 //! Only a deployment changes the image of a service.
 //!
-//! On one machine, a definition has the image's name and no id. A build or a pull can move that name at any time, so a
-//! container that is created again without `up` must not look it up.
+//! A definition that was deployed on one machine has the image's name and no id, also after `swarm init`. A build or a
+//! pull can move that name at any time, so a container that is created again without `up` must not look it up.
 
 use hoist_proto::{
     spec::{Service, Task, TaskState},
@@ -19,7 +19,7 @@ pub(crate) fn image_of(task: &Task) -> Option<&str> {
 
 /// Returns the image for a new task, which follows `last` in its slot.
 pub(crate) fn for_successor(tables: &Tables, service: &Service, task: &Task, last: Option<&Task>) -> Option<Text> {
-    if task.spec.image.is_some() || !is_on_one_machine(tables, &service.spec) {
+    if task.spec.image.is_some() || service.spec.compose.is_none() {
         return None;
     }
 
@@ -28,8 +28,9 @@ pub(crate) fn for_successor(tables: &Tables, service: &Service, task: &Task, las
         return Some(id.into());
     }
 
-    // Other services get further replicas only from a command, which takes the name as it is then.
-    if service.spec.autoscale.is_none() && service.spec.sleep_after.is_none() {
+    // As with Compose, a replica that a command adds on one machine takes the name as it is then.
+    let scales_itself = service.spec.autoscale.is_some() || service.spec.sleep_after.is_some();
+    if is_on_one_machine(tables, &service.spec) && !scales_itself {
         return None;
     }
     let (_, deployed) = defining_revision(tables, task)?;

@@ -281,6 +281,9 @@ fn scaling_a_release_on_trial_to_zero_restores_the_data() {
 
     assert!(wait_until(|| shop.m1(READ_ROWS).stdout == "good\n"));
     assert_eq!(shop.m1("compose ps -q").ok(), "");
+
+    shop.shell("m1", "hoist tag busybox broken; sed -i s/busybox/broken/ compose.yaml; hoist compose scale db=1").ok();
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
 }
 
 #[test]
@@ -308,6 +311,15 @@ fn a_release_that_was_removed_on_trial_is_on_trial_again() {
     });
 
     assert!(shop.m1("up -d").fails(1).contains("rolled back"));
+
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}
+
+#[test]
+fn a_service_that_was_stopped_during_swarm_init_starts_with_its_deployed_image() {
+    let shop = machine_with_broken_rebuild();
+
+    shop.shell("m1", "hoist compose stop; hoist swarm init --advertise-addr 10.213.0.1; hoist compose start").ok();
 
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
 }

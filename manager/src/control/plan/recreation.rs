@@ -79,14 +79,10 @@ pub(super) fn without_recreating(
     let existing = Replacement { kept, cause: None };
 
     let is_changed = spec_hash(spec) != there.spec_hash;
-    if tasks.values().all(|task| planner.known.lacks_container_of(task)) {
-        if is_changed {
-            return Replacement { kept: BTreeSet::new(), cause: None };
-        }
-        if keeps_release && let Some(deployed) = revisions::present_image(planner.tables, there) {
-            spec.task.image = Some(deployed);
-        }
-        return existing;
+    let lacks_containers = tasks.values().all(|task| planner.known.lacks_container_of(task));
+    let resumes_release = keeps_release && (!is_changed || slots(there.spec.mode) == 0);
+    if lacks_containers && !resumes_release {
+        return if is_changed { Replacement { kept: BTreeSet::new(), cause: None } } else { existing };
     }
 
     // A project's rule counts GPUs by the definition, which the containers that stay would no longer have.
@@ -107,6 +103,9 @@ pub(super) fn without_recreating(
         ));
     }
     keep_definition(spec, &there.spec);
+    if lacks_containers {
+        spec.task.image = revisions::present_image(planner.tables, there);
+    }
     existing
 }
 
