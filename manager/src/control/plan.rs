@@ -108,6 +108,8 @@ pub(crate) struct PlanningFacts {
     pub(crate) confinement: Option<Confinement>,
     /// What the nodes have of the project's volumes and networks; only looked up for a confined user.
     pub(crate) found: FoundObjects,
+    /// The GPUs of the project's one-off containers; only counted for a confined user.
+    pub(crate) one_off_gpus: u64,
 }
 
 impl PlanningFacts {
@@ -181,7 +183,7 @@ impl ProjectPlanner<'_> {
 
     /// Returns the plan, unless it must be refused. Every plan ends here.
     fn finish(mut self) -> Result<PreparedPlan, ControlError> {
-        self.review(|review| review.planned_services())?;
+        self.review(|review| review.planned_services(self.known.one_off_gpus))?;
         self.review(|review| review.declared_objects(self.desired))?;
         self.planned.check(self.tables)?;
         Ok(self.planned)

@@ -306,3 +306,18 @@ fn gpus_that_a_rollback_could_take_back_go_to_no_other_service() {
     up("", "").ok();
     up("", gpu).ok();
 }
+
+#[test]
+fn the_gpus_of_a_one_off_container_count_when_services_start() {
+    let team = Team::in_lab(ShopLab::with_gpus(2), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 1"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}]}}}}")).ok();
+    ci.sh("hoist compose scale llm=0; hoist compose run -d --name shop-one llm").ok();
+
+    for command in ["up -d", "compose scale llm=1", "compose rollback 1"] {
+        ci.is_refused(command, "may have 1 GPUs, and asks for 2");
+    }
+
+    ci.sh("hoist stop shop-one; hoist up -d").ok();
+}

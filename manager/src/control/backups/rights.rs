@@ -117,7 +117,7 @@ impl ControlApi {
         }
         let (found, specs) = (FoundObjects::new(), [spec]);
         let mut review = Review::new(tables, &confinement, &found).with_plan(&specs, &[], &[]);
-        review.planned_services();
+        review.planned_services(0);
         review.finish()
     }
 }

@@ -65,9 +65,9 @@ impl Review<'_> {
 
         if limits.queued_gpus > 0 {
             return Some(format!(
-                "project {project} may have {} GPUs in services with x-hoist-queue: {{user: {}}} and {} others, and asks for {}: see \
-                 queued_gpus and gpus in projects.{entry} of the access rules",
-                limits.queued_gpus, self.confinement.rights.user, limits.gpus, count.all
+                "project {project} may have {} GPUs in services with x-hoist-queue: {{user: {}}} and {} others, and asks for {}, of which {} are \
+                 outside the queue, as those of \"compose run\" are: see queued_gpus and gpus in projects.{entry} of the access rules",
+                limits.queued_gpus, self.confinement.rights.user, limits.gpus, count.all, count.uncharged
             ));
         }
         let key = if count.uncharged == 0 { "queued_gpus" } else { "gpus" };

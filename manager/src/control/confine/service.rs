@@ -13,8 +13,8 @@ use super::{Review, gpus::gpus_of};
 use crate::revisions;
 
 impl<'a> Review<'a> {
-    /// Checks the planned services, and what they have together with the project's others.
-    pub(in crate::control) fn planned_services(&mut self) {
+    /// Checks the planned services, and what they have together with the project's others and its one-off containers.
+    pub(in crate::control) fn planned_services(&mut self, one_off_gpus: u64) {
         for spec in self.planned.iter().filter(|spec| spec.lifecycle != ServiceLifecycle::Removed) {
             self.subject = format!("service {}", revisions::key(spec));
             self.service(spec);
@@ -22,7 +22,7 @@ impl<'a> Review<'a> {
 
         self.subject.clear();
         if self.planned.iter().any(|spec| gpus_of(&spec.task.container) > 0) {
-            self.gpus(0);
+            self.gpus(one_off_gpus);
         }
     }
 

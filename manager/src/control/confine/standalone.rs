@@ -66,6 +66,14 @@ impl ControlApi {
         })
     }
 
+    /// Counts the GPUs of a project's one-off containers, if the caller is bound by the project's rule.
+    pub(in crate::control) async fn one_off_gpus(&self, project: &str) -> Result<u64, ControlError> {
+        match self.confinement(project)? {
+            Some(_) => Ok(self.gpus_outside_services(project, None).await),
+            None => Ok(0),
+        }
+    }
+
     /// Counts the GPUs of a project's unfinished containers that belong to no task, except the one with this id.
     pub(super) async fn gpus_outside_services(&self, project: &str, except: Option<&str>) -> u64 {
         let mut containers = self.inner.images.containers(project).await.unwrap_or_default();

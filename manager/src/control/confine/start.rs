@@ -54,9 +54,9 @@ fn standing(tables: &Tables, project: &str, container: &str) -> Standing {
 
 impl Review<'_> {
     /// Checks a service's container that starts again. What an admin has deployed is not bound by the rule.
-    pub(in crate::control) fn started(&mut self, container: &ContainerSpec) {
+    pub(in crate::control) fn started(&mut self, container: &ContainerSpec, one_off_gpus: u64) {
         if container.fence.is_some() && gpus_of(container) > 0 {
-            self.gpus(0);
+            self.gpus(one_off_gpus);
         }
     }
 }
@@ -76,7 +76,9 @@ impl ControlApi {
         let refusal = |why: &str| {
             Err(ControlError::Forbidden(format!("{why}: start its service with \"hoist compose -p {project} start\"")))
         };
-        let review_replica = || self.review(confinement, &FoundObjects::default(), |review| review.started(spec));
+        let gpus_of_others = if gpus > 0 { self.gpus_outside_services(project, Some(id)).await } else { 0 };
+        let review_replica =
+            || self.review(confinement, &FoundObjects::default(), |review| review.started(spec, gpus_of_others));
 
         match self.inner.store.view(|tables| standing(tables, project, id)) {
             Standing::Running if review_replica().is_err() => Ok(StartPermission::WhileRunning),
@@ -86,7 +88,6 @@ impl ControlApi {
             Standing::OutsideQueue => refusal("the container has to wait for its turn in the queue"),
             Standing::Unknown if gpus == 0 => Ok(StartPermission::Always),
             Standing::Unknown if is_one_off => {
-                let gpus_of_others = self.gpus_outside_services(project, Some(id)).await;
                 self.review(confinement, &FoundObjects::default(), |review| {
                     review.gpus(gpus.saturating_add(gpus_of_others));
                 })?;

@@ -129,6 +129,7 @@ impl ControlApi {
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), OperationFailure> {
         self.adopt_containers(name).await?;
+        let one_off_gpus = self.one_off_gpus(name).await?;
         let mut watcher = self.watcher(events);
         let services = self
             .inner
@@ -142,7 +143,7 @@ impl ControlApi {
                     add_dependencies(tx, &mut services);
                 }
                 services.retain(|service| !is_settled_step(tx, service));
-                self.review_start(tx, name, &services)?;
+                self.review_start(tx, name, &services, one_off_gpus)?;
                 for service in &services {
                     start(tx, service)?;
                     if options.no_deps && waits_for_others(tx, service, &services) {
@@ -160,7 +161,13 @@ impl ControlApi {
     }
 
     /// Refuses to start what the project's rule no longer allows.
-    fn review_start(&self, tables: &Tables, project: &str, services: &[Arc<Service>]) -> Result<(), ControlError> {
+    fn review_start(
+        &self,
+        tables: &Tables,
+        project: &str,
+        services: &[Arc<Service>],
+        one_off_gpus: u64,
+    ) -> Result<(), ControlError> {
         let Some(confinement) = self.confinement_in(tables, project)? else { return Ok(()) };
         let is_started = |service: &Service| {
             let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
@@ -170,7 +177,7 @@ impl ControlApi {
         let found = FoundObjects::new();
         for service in services.iter().filter(|service| !is_started(service)) {
             let mut review = Review::new(tables, &confinement, &found);
-            review.started(&service.spec.task.container);
+            review.started(&service.spec.task.container, one_off_gpus);
             review.finish()?;
         }
         Ok(())
@@ -186,6 +193,7 @@ impl ControlApi {
         let mut watcher = self.watcher(events);
         let names: Vec<String> = options.scale.keys().cloned().collect();
         let found = self.find_used(name).await;
+        let one_off_gpus = self.one_off_gpus(name).await?;
         let services = self
             .inner
             .store
@@ -215,7 +223,7 @@ impl ControlApi {
                 if let Some(confinement) = self.confinement_in(tx, name)? {
                     let specs: Vec<_> = scaled.iter().map(|(_, spec)| spec).collect();
                     let mut review = Review::new(tx, &confinement, &found).with_plan(&specs, &[], &[]);
-                    review.planned_services();
+                    review.planned_services(one_off_gpus);
                     review.finish()?;
                 }
                 for (id, spec) in scaled {

@@ -109,6 +109,7 @@ impl ControlApi {
             file_images: self.find_sent_files(sent_files.as_ref(), request.passed_by.as_ref()).await,
             sent_files,
             confinement,
+            one_off_gpus: self.one_off_gpus(name).await?,
             inputs: request.inputs,
             file_sources: local_file_sources(&project, &local_files),
             containers: containers.into_iter().map(|container| (container.id.clone(), container)).collect(),

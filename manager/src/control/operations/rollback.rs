@@ -169,7 +169,8 @@ impl ControlApi {
             warnings.extend(kept::unrestored(tables, &services));
         });
 
-        let mut facts = PlanningFacts { confinement, ..PlanningFacts::default() };
+        let one_off_gpus = self.one_off_gpus(project).await?;
+        let mut facts = PlanningFacts { confinement, one_off_gpus, ..PlanningFacts::default() };
         if facts.confinement.is_some() {
             facts.found =
                 self.find_objects(services.iter().flat_map(|spec| objects_of(&spec.task.container)).collect()).await;
