@@ -5,6 +5,7 @@ use std::{
     error::Error as _,
     net::IpAddr,
     sync::{Mutex, PoisonError},
+    time::Duration,
 };
 
 use futures_util::future::BoxFuture;
@@ -16,13 +17,19 @@ use hoist_proto::{
     },
 };
 use hoist_toolbox::json;
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
 use tonic::Status;
 
 use super::EngineMachine;
 use crate::ManagerConnection;
 
 const NO_MANAGER_MESSAGE: &str = "no manager of the cluster responds";
+/// How long after the end of a session a request waits for the next one. A node registers again whenever its devices
+/// change, which the start of a container with a GPU does.
+const SESSION_GAP: Duration = Duration::from_secs(3);
 
 /// A connection, and the id of the session on it.
 type ManagerSession = (DispatcherClient<ManagerConnection>, String);
@@ -31,6 +38,7 @@ type ManagerSession = (DispatcherClient<ManagerConnection>, String);
 #[derive(Debug, Default)]
 pub(super) struct NetworkAttachments {
     session: watch::Sender<Option<ManagerSession>>,
+    last_closed: Mutex<Option<Instant>>,
     /// Containers that have addresses from the cluster.
     containers: Mutex<BTreeSet<String>>,
 }
@@ -38,6 +46,33 @@ pub(super) struct NetworkAttachments {
 impl NetworkAttachments {
     pub(super) fn session(&self) -> Result<ManagerSession, String> {
         self.session.borrow().clone().ok_or_else(|| NO_MANAGER_MESSAGE.to_owned())
+    }
+
+    /// Like [`Self::session`], but waits for the next session if one has only just ended.
+    pub(super) async fn session_after_gap(&self) -> Result<ManagerSession, String> {
+        let mut sessions = self.watch_session();
+        if sessions.borrow().is_none() {
+            let last_closed = *self.last_closed.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(closed) = last_closed {
+                let _ = timeout_at(closed + SESSION_GAP, sessions.wait_for(Option::is_some)).await;
+            }
+        }
+        self.session()
+    }
+
+    /// Makes a request that can be repeated, and repeats it once if its session has ended meanwhile.
+    async fn request<T, F>(&self, call: impl Fn(ManagerSession) -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let session = self.session_after_gap().await?;
+        let id = session.1.clone();
+        let mut answer = call(session).await;
+
+        if answer.is_err() && !self.session().is_ok_and(|(_, present)| present == id) {
+            answer = call(self.session_after_gap().await?).await;
+        }
+        answer.map(tonic::Response::into_inner).map_err(told)
     }
 
     pub(super) fn watch_session(&self) -> watch::Receiver<Option<ManagerSession>> {
@@ -49,6 +84,10 @@ impl NetworkAttachments {
     }
 
     pub(super) fn close(&self) {
+        // A failed attempt to register ends no session, and must not keep requests waiting.
+        if self.session.borrow().is_some() {
+            *self.last_closed.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
         self.session.send_replace(None);
     }
 
@@ -96,9 +135,10 @@ impl EngineMachine {
     }
 
     async fn find_network(&self, name: &str) -> Result<Option<ClusterNetwork>, String> {
-        let (mut client, session_id) = self.inner.attachments.session()?;
-        let request = FindNetworkRequest { session_id, name: name.to_owned() };
-        let answer = client.find_network(request).await.map_err(told)?.into_inner();
+        let find = |(mut client, session_id): ManagerSession| async move {
+            client.find_network(FindNetworkRequest { session_id, name: name.to_owned() }).await
+        };
+        let answer = self.inner.attachments.request(find).await?;
         if answer.network.is_empty() {
             return Ok(None);
         }
@@ -132,9 +172,8 @@ impl ClusterNetworkProvider for EngineMachine {
             if self.is_task(&asked) {
                 return Ok(Vec::new());
             }
-            let (mut client, session_id) = self.inner.attachments.session()?;
             let request = AttachRequest {
-                session_id,
+                session_id: String::new(),
                 network: asked.network.clone(),
                 container: asked.container.clone(),
                 names: asked.names,
@@ -142,7 +181,11 @@ impl ClusterNetworkProvider for EngineMachine {
                 ipv6: asked.ipv6.map(|address| address.to_string()).unwrap_or_default(),
             };
             self.inner.attachments.note(&asked.container);
-            let answer = client.attach(request).await.map_err(told)?.into_inner();
+            let attach = |(mut client, session_id): ManagerSession| {
+                let request = AttachRequest { session_id, ..request.clone() };
+                async move { client.attach(request).await }
+            };
+            let answer = self.inner.attachments.request(attach).await?;
             let addresses = answer.addresses.iter().map(|text| text.parse::<IpAddr>());
             addresses.collect::<Result<_, _>>().map_err(|error| format!("invalid address: {error}"))
         })
@@ -166,7 +209,38 @@ impl ClusterNetworkProvider for EngineMachine {
 
 #[cfg(test)]
 mod tests {
+    use tonic::transport::Channel;
+
     use super::*;
+
+    fn client() -> DispatcherClient<ManagerConnection> {
+        DispatcherClient::new(crate::dispatchers::connection(Channel::from_static("http://127.0.0.1:1").connect_lazy()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_outlasts_a_new_registration_but_not_an_outage() {
+        let attachments = &NetworkAttachments::default();
+        let began = Instant::now();
+        let call = |(_, id): ManagerSession| async move {
+            if id == "first" {
+                attachments.close();
+                return Err(Status::not_found("no such session"));
+            }
+            Ok(tonic::Response::new(id))
+        };
+        assert_eq!(attachments.request(call).await.unwrap_err(), NO_MANAGER_MESSAGE);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+
+        attachments.open(client(), "first");
+        let registers = async {
+            tokio::time::sleep(SESSION_GAP / 2).await;
+            attachments.open(client(), "second");
+        };
+        assert_eq!(tokio::join!(attachments.request(call), registers).0.unwrap(), "second");
+
+        attachments.close();
+        assert_eq!(attachments.request(call).await.unwrap_err(), NO_MANAGER_MESSAGE);
+    }
 
     #[test]
     fn broken_connection_is_reported_as_a_missing_manager() {

@@ -77,13 +77,13 @@ impl EngineMachine {
 
     /// Queries the managers for the resources that the cluster's services and jobs use.
     pub(super) async fn ask_in_use(&self) -> Result<ResourcesInUse, String> {
-        let (mut client, session_id) = self.inner.attachments.session()?;
+        let (mut client, session_id) = self.inner.attachments.session_after_gap().await?;
         let answer = ask(client.list_in_use(ListInUseRequest { session_id })).await?;
         json::from_slice(&answer.in_use).map_err(|error| format!("invalid response from a manager: {error}"))
     }
 
     async fn ask_holders(&self, name: &str) -> Result<VolumeHolders, String> {
-        let (mut client, session_id) = self.inner.attachments.session()?;
+        let (mut client, session_id) = self.inner.attachments.session_after_gap().await?;
         let found = ask(client.find_volume(FindVolumeRequest { session_id, name: name.to_owned() })).await?;
         Ok(VolumeHolders { nodes: found.nodes, lost_with: Some(found.lost_with).filter(|node| !node.is_empty()) })
     }
@@ -160,7 +160,7 @@ impl ClusterData for EngineMachine {
             }
 
             // Without managers, a start by hand may be the only way to get a service back.
-            let (mut client, session_id) = self.inner.attachments.session().ok()?;
+            let (mut client, session_id) = self.inner.attachments.session_after_gap().await.ok()?;
             let request = FindSuccessorRequest {
                 session_id,
                 service_id: claimant.service.to_string(),
