@@ -183,3 +183,19 @@ fn up_after_an_election_does_not_return_to_an_image_that_the_new_leader_once_pul
     shop.at("m2", "up -d --pull always").ok();
     assert_eq!(release().trim(), "3");
 }
+
+#[test]
+fn up_through_a_follower_deploys_the_image_that_was_last_given_the_name() {
+    let shop = ShopLab::new(3, 0);
+    shop.write("compose.yaml", "services: {web: {image: web, init: true, command: sleep 1000}}");
+    let import =
+        |node: &str, release: &str| shop.at(node, &format!("import -c 'ENV RELEASE={release}' root.tar web")).ok();
+    let deploy = |node: &str| shop.shell(node, "hoist up -d; hoist compose exec -T web sh -c 'echo $RELEASE'").ok();
+    import("m1", "draft");
+
+    for (builder, release) in [("m2", "1"), ("m2", "2"), ("m1", "3")] {
+        import(builder, release);
+        assert_eq!(deploy("m2").trim(), release);
+        assert_eq!(deploy("m3").trim(), release);
+    }
+}

@@ -1,9 +1,12 @@
-//! `up` never goes back to an image only because a manager still has it under the service's name.
+//! The image that `up` deploys does not depend on which manager leads, or on what a manager still has under its name.
 //!
 //! Each manager has its own names. A build, a pull or a tag moves a name on one of them, and the others keep theirs. So
 //! a name counts only if it was given after the project last got a new image.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use hoist_compose::model::Project;
 use hoist_proto::{
@@ -65,6 +68,34 @@ impl DeployedName {
 }
 
 impl ControlApi {
+    /// Takes over the names that a user has moved, as by `hoist build` or `hoist pull`, on the manager that has received
+    /// the request. Services with `build` always get that manager's image.
+    pub(super) async fn take_newer_names(&self, project: &Project, asked: &NodeId) {
+        let images = &self.inner.images;
+        let store = &self.inner.store;
+        let unbuilt = project.services.values().filter(|service| service.build.is_none());
+
+        for name in unbuilt.map(|service| project.image_of(service)).collect::<BTreeSet<_>>() {
+            let deployed = store.view(|tables| DeployedName::find(tables, &project.name, &name));
+            let here = images.find(&name).await;
+            if here.is_none() && deployed.is_none() {
+                // It is fetched like any missing image.
+                continue;
+            }
+            let Some(there) = images.look_up_name(&name, Some(asked)).await else { continue };
+
+            let is_known = |deployed: &DeployedName| {
+                there.id == deployed.running.id || deployed.supersedes(&there, store.clock().now())
+            };
+            let age_here = images.age(&name).await.unwrap_or(Duration::MAX);
+            let is_newer = here.as_ref() != Some(&there.id) && there.age.is_some_and(|age| age < age_here);
+            if is_newer && !deployed.as_ref().is_some_and(is_known) {
+                let id = images.find_built(&name, Some(asked)).await;
+                tracing::info!(image = name, id, node = %asked, "took over a newer image name from another manager");
+            }
+        }
+    }
+
     /// Returns the running images whose names refer to older ones where `up` would look them up, by name.
     pub(super) async fn images_with_outdated_names(
         &self,
@@ -78,7 +109,7 @@ impl ControlApi {
             return images;
         }
 
-        // Only a build is looked up on the manager that has received the request.
+        // The leader has taken over the other names, if they were newer.
         let mut names: BTreeMap<String, bool> = BTreeMap::new();
         for service in project.services.values() {
             *names.entry(project.image_of(service)).or_default() |= service.build.is_some();

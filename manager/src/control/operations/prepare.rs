@@ -123,6 +123,10 @@ impl ControlApi {
             known.kept_images = self.inner.store.view(|tables| stored_files::built_images(tables, &project));
         }
 
+        // Users with a role get their own images only through `build` or the registry.
+        if let Some(asked) = request.passed_by.as_ref().filter(|_| known.confinement.is_none()) {
+            self.take_newer_names(&project, asked).await;
+        }
         let mut outdated = self.images_with_outdated_names(&project, &options, request.passed_by.as_ref()).await;
         outdated.retain(|name, _| !known.kept_images.contains_key(name));
         let outdated_names: BTreeSet<String> = outdated.keys().cloned().collect();
