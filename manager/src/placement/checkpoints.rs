@@ -78,7 +78,9 @@ pub(crate) fn has_begun_trial(tables: &Tables, service: &Service) -> bool {
 /// Returns whether an update must not complete, because that would give up the copy before the new release has been ready.
 pub(crate) fn awaits_readiness(tables: &Tables, service: &Service) -> bool {
     let is_saved = of(tables, &service.id).is_some_and(|checkpoint| {
-        checkpoint.phase == CheckpointPhase::Saved && checkpoint.spec_hash == service.spec_hash
+        checkpoint.phase == CheckpointPhase::Saved
+            && checkpoint.spec_hash == service.spec_hash
+            && !checkpoint.volumes.is_empty()
     });
     let has_done_its_work = |task: &Task| task.spec_hash == service.spec_hash && has_completed_unchecked(task);
 
