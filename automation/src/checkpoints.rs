@@ -7,10 +7,13 @@ use hoist_proto::{
     id::ServiceId,
     spec::{Automation, Service, UpdateState},
 };
+use tokio::time::Instant;
 
 use crate::Leader;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A failure that ends sooner, as when a daemon restarts, does not fail the commands that wait for the step.
+const REPORT_AFTER: Duration = Duration::from_secs(15);
 
 fn may_need_checkpoint(service: &Service) -> bool {
     service.spec.follow.as_ref().is_some_and(|policy| policy.undoes_data)
@@ -52,10 +55,23 @@ async fn wait_for_work(leader: &Leader, busy: &BTreeSet<ServiceId>) -> BTreeSet<
     }
 }
 
+/// Tries a service's step until it has succeeded, or is no longer due.
 async fn advance(leader: &Leader, id: ServiceId) -> ServiceId {
-    if let Err(error) = leader.control.advance_checkpoint(&id, leader).await {
-        tracing::info!(service = %id, error = hoist_toolbox::chain(&error), "a step of undo_data has failed");
+    let began = Instant::now();
+    while let Err(error) = leader.control.advance_checkpoint(&id, leader).await {
+        let why = hoist_toolbox::chain(&error);
+        tracing::info!(service = %id, error = why, "a step of undo_data has failed");
+
+        if began.elapsed() >= REPORT_AFTER
+            && let Err(error) = leader.control.note_checkpoint_failure(&id, &why).await
+        {
+            tracing::warn!(service = %id, %error, "cannot record that a step of undo_data keeps failing");
+        }
+
         tokio::time::sleep(RETRY_DELAY).await;
+        if !leader.control.has_checkpoint_work(&id) {
+            break;
+        }
     }
     id
 }

@@ -15,6 +15,9 @@ use tokio::sync::mpsc::Sender;
 /// A search that may find nothing.
 type Lookup<'a, T> = Pin<Box<dyn Future<Output = Option<T>> + Send + 'a>>;
 
+/// A search that fails if it finds an image that it cannot get. The error is for users.
+type ImageSearch<'a> = Pin<Box<dyn Future<Output = Result<Option<String>, String>> + Send + 'a>>;
+
 type Labels = BTreeMap<String, String>;
 
 /// An image that a service needs.
@@ -82,14 +85,10 @@ pub trait ImageSource: Send + Sync + 'static {
     }
 
     /// Returns the id of an image that was built: by the manager `at`, if one is given, and otherwise by this or any
-    /// other manager.
-    fn find_built<'a>(
-        &'a self,
-        image: &'a str,
-        at: Option<&'a NodeId>,
-    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>> {
+    /// other manager. If `at` has one that cannot be copied, no other image takes its place.
+    fn find_built<'a>(&'a self, image: &'a str, at: Option<&'a NodeId>) -> ImageSearch<'a> {
         let _ = at;
-        self.find(image)
+        Box::pin(async move { Ok(self.find(image).await) })
     }
 
     /// Returns the image that a name refers to in the cluster, and a node that has it: `at` if it knows the image,

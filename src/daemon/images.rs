@@ -56,31 +56,45 @@ impl LocalImages {
     }
 
     /// Fetches an image from a manager that has it: images that were built there are not in any registry.
-    async fn pull_from_managers(&self, name: &str, only: Option<&NodeId>) -> Option<String> {
-        let member = self.member.get()?;
-        let reference = Reference::parse(name).ok()?.with_default_tag();
-        for node in managers_to_ask(member, only) {
-            let found = match member.find_image(&node, name).await {
-                Ok(found) => found,
-                Err(error) => {
-                    tracing::debug!(node = %node.id, "cannot find the image {name} on the node: {error}");
-                    continue;
-                }
-            };
-            let Ok(id) = found.id.parse() else { continue };
-            let options = PullOptions {
-                policy: PullPolicy::Never,
-                id: Some(id),
-                peers: vec![found.peer],
-                ..PullOptions::default()
-            };
-            match self.engine.images().pull(&reference, options, Arc::new(())).await {
-                Ok(image) if image.id.to_string() == found.id => return Some(found.id),
-                Ok(_) => {}
-                Err(error) => tracing::warn!(node = %node.id, "cannot fetch the image {name}: {error}"),
+    async fn pull_from_managers(&self, name: &str) -> Option<String> {
+        for node in managers_to_ask(self.member.get()?, None) {
+            match self.pull_from_manager(name, &node).await {
+                Ok(Some(id)) => return Some(id),
+                Ok(None) => {}
+                Err(why) => tracing::warn!(node = %node.id, "{why}"),
             }
         }
         None
+    }
+
+    /// Fetches the image that a manager has under this name, if it has one. The error is for users.
+    async fn pull_from_manager(&self, name: &str, node: &Node) -> Result<Option<String>, String> {
+        let Some(member) = self.member.get() else { return Ok(None) };
+        let Ok(reference) = Reference::parse(name) else { return Ok(None) };
+        let found = match member.find_image(node, name).await {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::debug!(node = %node.id, "cannot find the image {name} on the node: {error}");
+                return Ok(None);
+            }
+        };
+
+        let failure = |why: String| {
+            format!(
+                "cannot copy image {name} from manager {} to the leader: {why}; \
+                 check that the leader has room for it, and try again",
+                node.display_name()
+            )
+        };
+        let id = found.id.parse().map_err(|_| failure(format!("{} is not an image's id", found.id)))?;
+        let options =
+            PullOptions { policy: PullPolicy::Never, id: Some(id), peers: vec![found.peer], ..PullOptions::default() };
+
+        match self.engine.images().pull(&reference.with_default_tag(), options, Arc::new(())).await {
+            Ok(image) if image.id.to_string() == found.id => Ok(Some(found.id)),
+            Ok(image) => Err(failure(format!("the copy is {}, and not {}", image.id, found.id))),
+            Err(error) => Err(failure(chain(&error))),
+        }
     }
 
     /// Copies the image with this id from other nodes, and gives it the name.
@@ -129,7 +143,7 @@ impl LocalImages {
 
         if let Some(kept) = in_use.as_ref().filter(|image| image.is_cluster_only) {
             // A user may have loaded a newer image of this name on a manager.
-            if let Some(id) = self.pull_from_managers(name, None).await {
+            if let Some(id) = self.pull_from_managers(name).await {
                 return Ok(id);
             }
             let copied = self.copy(name, &kept.id, &kept.sources, PullNames::Tag).await;
@@ -155,7 +169,7 @@ impl LocalImages {
         {
             return Ok(id);
         }
-        if let Some(id) = self.pull_from_managers(name, None).await {
+        if let Some(id) = self.pull_from_managers(name).await {
             return Ok(id);
         }
         if error.is_connection_failure()
@@ -260,16 +274,19 @@ impl ImageSource for LocalImages {
         &'a self,
         image: &'a str,
         at: Option<&'a NodeId>,
-    ) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Option<String>, String>> + Send + 'a>> {
         Box::pin(async move {
             // An image that was just built on that node is preferred to an older one from here.
-            let there = match at {
-                Some(at) => self.pull_from_managers(image, Some(at)).await,
-                None => None,
-            };
-            match there.or(self.find(image).await) {
-                Some(id) => Some(id),
-                None => self.pull_from_managers(image, None).await,
+            let asked = self.member.get().zip(at).and_then(|(member, at)| managers_to_ask(member, Some(at)).pop());
+            if let Some(node) = asked
+                && let Some(id) = self.pull_from_manager(image, &node).await?
+            {
+                return Ok(Some(id));
+            }
+
+            match self.find(image).await {
+                Some(id) => Ok(Some(id)),
+                None => Ok(self.pull_from_managers(image).await),
             }
         })
     }

@@ -1,6 +1,7 @@
 //! What the cluster needs and no registry has is kept on two nodes.
 
 use crate::support::{
+    disk::TestDisk,
     lab::TestLab,
     lab_registry::{LabRegistry, REGISTRY},
     shop::ShopLab,
@@ -197,5 +198,27 @@ fn up_through_a_follower_deploys_the_image_that_was_last_given_the_name() {
         import(builder, release);
         assert_eq!(deploy("m2").trim(), release);
         assert_eq!(deploy("m3").trim(), release);
+    }
+}
+
+#[test]
+fn up_fails_if_the_leader_cannot_get_the_image_of_a_follower() {
+    let shop = ShopLab::new(1, 1);
+    shop.lab(&["stop", "m1"]).ok();
+    let _disk = TestDisk::tmpfs(&shop.data_root("m1"), "100m");
+    shop.lab(&["start", "m1"]).ok();
+    shop.wait_for("m1", "node ls --format '{{.Hostname}} {{.Status}}'", "w1 Ready");
+    shop.m1("node promote w1").ok();
+    shop.wait_for("w1", "node ls", "Reachable");
+
+    let built = "services: {web: {image: web, build: ., init: true, command: sleep 1000}}";
+    shop.write("Dockerfile", "FROM scratch\nADD root.tar /\nCOPY release /\n");
+    shop.write("release", "1");
+    shop.up(built).ok();
+    shop.shell("w1", "head -c 110M /dev/urandom >release; hoist build -t web .").ok();
+
+    for file in [built, &built.replace("build: ., ", "")] {
+        shop.write("compose.yaml", file);
+        assert!(shop.at("w1", "up -d").fails(1).contains("cannot copy image web from manager w1"), "{file}");
     }
 }

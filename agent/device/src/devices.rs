@@ -158,9 +158,9 @@ impl DeviceManager {
         self.inner.changes.load(Ordering::Relaxed)
     }
 
-    /// Returns the existing devices for a remote scheduler. `local` returns the name of a holder if the scheduler does
+    /// Returns the existing devices for a remote scheduler. `local` describes a holder if the scheduler does
     /// not know it. May wait for drivers, so do not call this on a thread that must not block.
-    pub fn describe_for_scheduler(&self, local: &dyn Fn(&str) -> Option<String>) -> Vec<DeviceKind> {
+    pub fn describe_for_scheduler(&self, local: &dyn Fn(&str) -> Option<LocalDeviceClaim>) -> Vec<DeviceKind> {
         self.wait_for_driver();
         let mut kinds: Vec<DeviceKind> =
             self.state().inventory.kinds.iter().map(InventoryKind::to_device_kind).collect();
@@ -169,7 +169,7 @@ impl DeviceManager {
             for device in &mut kind.devices {
                 let holds = ledger.holds(&(kind.name.clone(), device.name.clone())).iter();
                 let held =
-                    holds.filter_map(|hold| Some(LocalDeviceClaim { holder: local(&hold.holder)?, parts: hold.parts }));
+                    holds.filter_map(|hold| Some(LocalDeviceClaim { parts: hold.parts, ..local(&hold.holder)? }));
                 device.held = held.collect();
             }
         }

@@ -21,7 +21,7 @@ use hoist_image::ImageStore;
 use hoist_network::Networks;
 use hoist_proto::clock::Timestamp;
 use hoist_proto::id::ContainerId;
-use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUsageTotals};
+use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUsageTotals, LocalDeviceClaim};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_toolbox::blocking;
 use hoist_volume::VolumeStore;
@@ -186,9 +186,17 @@ impl Engine {
     /// May block on a GPU driver.
     pub fn describe_devices(&self, known: &str) -> Vec<DeviceKind> {
         self.devices().describe_for_scheduler(&|holder| {
-            let Ok(container) = self.inner.registry.find(holder) else { return Some(holder.to_owned()) };
+            let Ok(container) = self.inner.registry.find(holder) else {
+                return Some(LocalDeviceClaim { holder: holder.to_owned(), ..LocalDeviceClaim::default() });
+            };
+
             let record = container.record();
-            (!record.effective.labels.contains_key(known)).then(|| record.name.clone())
+            let labels = &record.effective.labels;
+            (!labels.contains_key(known)).then(|| LocalDeviceClaim {
+                holder: record.name.clone(),
+                project: labels.get(hoist_proto::label::PROJECT).cloned(),
+                ..LocalDeviceClaim::default()
+            })
         })
     }
 

@@ -259,7 +259,8 @@ fn devices_are_assigned_once_and_held_until_the_task_exits() {
 #[test]
 fn placement_respects_generic_resources_models_names_and_external_use() {
     let mut big = with_gpus("a", &["Lab A100", "Lab L4"]);
-    big.description.devices[0].devices[1].held = vec![LocalDeviceClaim { holder: "by-hand".into(), parts: None }];
+    big.description.devices[0].devices[1].held =
+        vec![LocalDeviceClaim { holder: "by-hand".into(), ..LocalDeviceClaim::default() }];
     let mut snapshot = SchedulerSnapshot::of_nodes([big, with_gpus("b", &["Lab L4", "Lab L4"])]);
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[("model", "a100")]))), "a-0");
     let told = place(&mut snapshot, &mut asking(gpus(1, &[("model", "a100")])));

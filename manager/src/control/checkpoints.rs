@@ -71,6 +71,7 @@ fn begin(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
         volumes,
         earlier_tasks: tx.tasks_of(&service.id).filter(|task| is_placed(task)).map(|task| task.id.clone()).collect(),
         phase: CheckpointPhase::Saving,
+        failure: None,
     };
     stop(tx, &service.id, checkpoint)
 }
@@ -99,6 +100,24 @@ impl ControlApi {
                 .chain(saved);
             all.filter(|id| has_due_step(tables, id)).cloned().collect()
         })
+    }
+
+    /// Returns whether [`Self::advance_checkpoint`] has something to do for this service.
+    pub fn has_checkpoint_work(&self, id: &ServiceId) -> bool {
+        self.inner.store.view(|tables| has_due_step(tables, id))
+    }
+
+    /// Records why a service's step keeps failing, for the commands and the tasks that wait for it.
+    pub async fn note_checkpoint_failure(&self, id: &ServiceId, why: &str) -> Result<(), ControlError> {
+        let update = self.inner.store.update(|tx| {
+            let Some(checkpoint) = checkpoints::of(tx, id).filter(|known| known.failure.as_deref() != Some(why)) else {
+                return Ok(());
+            };
+
+            let failing = DataCheckpoint { failure: Some(why.to_owned()), ..checkpoint.clone() };
+            change_automation(tx, |automation| drop(automation.checkpoints.insert(id.clone(), failing)))
+        });
+        update.await
     }
 
     /// Takes the next step for a service. It can be repeated after an error.
@@ -133,13 +152,11 @@ impl ControlApi {
             Some(CheckpointStep::Save(checkpoint)) => match &refusal {
                 Some(why) => give_up(tx, id, &checkpoint.spec_hash, why),
                 None => change_automation(tx, |automation| {
-                    automation
-                        .checkpoints
-                        .insert(id.clone(), DataCheckpoint { phase: CheckpointPhase::Saved, ..checkpoint });
+                    automation.checkpoints.insert(id.clone(), checkpoint.in_phase(CheckpointPhase::Saved));
                 }),
             },
             Some(CheckpointStep::BeginRestore) => match checkpoints::of(tx, id).cloned() {
-                Some(saved) => stop(tx, id, DataCheckpoint { phase: CheckpointPhase::Restoring, ..saved }),
+                Some(saved) => stop(tx, id, saved.in_phase(CheckpointPhase::Restoring)),
                 None => Ok(()),
             },
             Some(CheckpointStep::Restore(_) | CheckpointStep::Discard(_)) => {

@@ -118,7 +118,7 @@ impl AffinityResolver {
             ));
         }
         if let Some(why) = checkpoints::why_held(tables, &task.service) {
-            return NodeAffinity::Waits(why.into());
+            return NodeAffinity::Waits(checkpoints::why_stuck(tables, &task.service).unwrap_or_else(|| why.into()));
         }
         let mut with = None;
         for (container, service) in companions_of(tables, task) {

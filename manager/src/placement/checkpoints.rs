@@ -7,8 +7,8 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, ServiceMode, Task,
-        TaskState, UpdateState,
+        Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, Task, TaskState,
+        UpdateState,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -57,6 +57,12 @@ pub(crate) fn why_held(tables: &Tables, id: &ServiceId) -> Option<&'static str> 
             tables.services().get(id).filter(|service| is_changing_image(service)).map(|_| SAVING)
         }
     }
+}
+
+/// Returns why a service's tasks are held for longer than it takes to copy or restore its volumes.
+pub(crate) fn why_stuck(tables: &Tables, id: &ServiceId) -> Option<String> {
+    let failure = of(tables, id)?.failure.as_ref()?;
+    Some(format!("{}, which keeps failing: {failure}", why_held(tables, id)?))
 }
 
 /// Returns whether what a task writes may yet be undone.
@@ -109,8 +115,7 @@ pub(crate) enum TrialWithoutReplicas {
 }
 
 pub(crate) fn trial_without_replicas(tables: &Tables, service: &Service) -> Option<TrialWithoutReplicas> {
-    let is_scaled_to_zero = service.spec.mode == ServiceMode::Replicated { replicas: 0 } && !service.spec.is_asleep();
-    if !is_scaled_to_zero || !is_changing_image(service) {
+    if !service.spec.is_scaled_to_zero() || !is_changing_image(service) {
         return None;
     }
 
@@ -186,9 +191,7 @@ pub(crate) fn note_readiness(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         });
         if is_complete || has_passed {
             tx.modify::<Automation>(&automation.id, |automation| {
-                automation
-                    .checkpoints
-                    .insert(id.clone(), DataCheckpoint { phase: CheckpointPhase::Obsolete, ..checkpoint.clone() });
+                automation.checkpoints.insert(id.clone(), checkpoint.clone().in_phase(CheckpointPhase::Obsolete));
             })?;
             end_trial(tx, id)?;
         }

@@ -73,6 +73,9 @@ pub struct NodeDevice {
 pub struct LocalDeviceClaim {
     /// The container's name.
     pub holder: String,
+    /// The container's project, if it has one. Older agents do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Number of shares; `None` is the whole device, and 0 is concurrent use with others ([`DeviceKind::common`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parts: Option<u32>,

@@ -294,6 +294,17 @@ pub struct DataCheckpoint {
     /// The tasks that had been placed before. Some may have the same definition, from an earlier release.
     pub earlier_tasks: Vec<TaskId>,
     pub phase: CheckpointPhase,
+    /// Why the step of this phase keeps failing, if it does. The leader goes on trying it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+}
+
+impl DataCheckpoint {
+    /// Returns this checkpoint at the beginning of another phase.
+    #[must_use]
+    pub fn in_phase(self, phase: CheckpointPhase) -> Self {
+        Self { phase, failure: None, ..self }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -117,6 +117,11 @@ impl ServiceSpec {
     pub fn is_asleep(&self) -> bool {
         self.sleep_after.is_some() && self.mode == ServiceMode::Replicated { replicas: 0 }
     }
+
+    /// Returns whether the service runs no tasks until a user scales it up.
+    pub fn is_scaled_to_zero(&self) -> bool {
+        self.sleep_after.is_none() && self.mode == ServiceMode::Replicated { replicas: 0 }
+    }
 }
 
 /// The compose file that a service comes from.

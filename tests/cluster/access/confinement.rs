@@ -1,7 +1,7 @@
 //! What a project may not ask for, and may not take from another.
 
 use super::{IDLE, RULES, Team};
-use crate::support::{shop::ShopLab, wait_until};
+use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
 
 const TRUST: &str = "trusted: true in projects.shop";
 
@@ -320,4 +320,36 @@ fn the_gpus_of_a_one_off_container_count_when_services_start() {
     }
 
     ci.sh("hoist stop shop-one; hoist up -d").ok();
+}
+
+#[test]
+fn the_gpus_of_a_one_off_container_count_on_other_managers() {
+    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": 2 } } });
+    let team = Team::in_lab(ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "2", "--workers", "0"])), 2);
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 1"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{llm: {{{IDLE}, gpus: [{{count: 1}}]}}}}")).ok();
+    ci.sh("hoist compose scale llm=0; hoist -H tcp://10.213.0.2 compose run -d --name shop-one llm").ok();
+    team.wait_for("m1", "node inspect m2", "shop-one");
+
+    for command in ["compose run -d llm", "up -d", "compose scale llm=1"] {
+        ci.is_refused(command, "may have 1 GPUs, and asks for 2");
+    }
+
+    team.at("m2", "stop shop-one").ok();
+    assert!(wait_until(|| !team.m1("node inspect m2").ok().contains("shop-one")));
+    ci.hoist("up -d").ok();
+}
+
+#[test]
+fn an_admin_is_told_of_a_volume_that_another_project_has_made_under_its_name() {
+    let team = Team::new(1, 0);
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{web: {{{IDLE}}}}}")).ok();
+    ci.hoist("compose run --rm -T -v wiki_data:/data web touch /data/planted").ok();
+    team.write("wiki.yaml", &format!("services: {{db: {{{IDLE}, volumes: ['data:/data']}}}}\nvolumes: {{data: {{}}}}"));
+
+    let said = team.m1("compose -p wiki -f wiki.yaml up -d").stderr;
+
+    assert!(said.contains(r#"volume "wiki_data" already exists, and has files of project "shop""#), "{said}");
 }

@@ -274,19 +274,43 @@ fn a_restore_warns_if_it_takes_one_service_from_an_earlier_run_than_another() {
     assert!(said.contains("so they may not match"), "{said}");
 }
 
-#[test]
-fn undelete_does_not_replace_files_that_the_trash_could_not_keep() {
+/// Returns a stopped database with this many of its disk's 16 MiB in `/data/large`, and an older volume in the trash.
+fn database_beside_deleted_volume(mebibytes: u32) -> (TestDisk, ShopLab) {
     let shop = ShopLab::new(1, 0);
-    let _disk = TestDisk::tmpfs(&shop.data_root("m1").join("volumes"), "16m");
+    let disk = TestDisk::tmpfs(&shop.data_root("m1").join("volumes"), "16m");
     let file = DATABASE_YAML.replace("node.role == worker", "node.role == manager");
     shop.up(&file).ok();
     shop.m1("down -v").ok();
+
     shop.up(&file).ok();
-    shop.shell("m1", "hoist compose exec -T db dd if=/dev/urandom of=/data/large bs=1M count=6; hoist compose stop")
-        .ok();
+    shop.m1(&format!("compose exec -T db dd if=/dev/urandom of=/data/large bs=1M count={mebibytes}")).ok();
+    shop.m1("compose stop").ok();
+    (disk, shop)
+}
+
+#[test]
+fn undelete_does_not_replace_files_that_the_trash_could_not_keep() {
+    let (disk, shop) = database_beside_deleted_volume(15);
 
     let refusal = shop.m1("volume undelete shop_data --replace").fails(1);
 
     assert!(refusal.contains("the trash could not keep") && refusal.contains("--as"), "{refusal}");
     shop.m1("run --rm -v shop_data:/data:ro busybox test -e /data/large").ok();
+    drop(disk);
+}
+
+#[test]
+fn the_trash_keeps_its_latest_deletion_although_that_exceeds_its_share_of_the_disk() {
+    let (disk, shop) = database_beside_deleted_volume(6);
+
+    for (deletion, undo) in [("volume undelete shop_data --replace", "--replace"), ("down -v", "")] {
+        shop.m1(deletion).ok();
+        // The daemon sweeps the trash when it starts.
+        shop.lab(&["stop", "m1"]).ok();
+        shop.lab(&["start", "m1"]).ok();
+
+        shop.m1(&format!("volume undelete shop_data {undo}")).ok();
+        shop.m1("run --rm -v shop_data:/data:ro busybox test -e /data/large").ok();
+    }
+    drop(disk);
 }

@@ -323,3 +323,32 @@ fn a_service_that_was_stopped_during_swarm_init_starts_with_its_deployed_image()
 
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
 }
+
+#[test]
+fn a_restore_that_keeps_failing_is_reported_and_made_once_it_can_be() {
+    let shop = machine_with_broken_rebuild();
+    thread::scope(|scope| {
+        scope.spawn(|| shop.m1("up -d"));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+        shop.m1("run -d --init --name reader -v shop_data:/data:ro busybox sleep 1000").ok();
+
+        for line in ["compose stop", "compose start"] {
+            let said = shop.m1(line).fails(1);
+            assert!(said.contains("keeps failing") && said.contains("volume is in use: shop_data"), "{line}: {said}");
+        }
+    });
+
+    shop.m1("rm -f reader").ok();
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}
+
+#[test]
+fn an_update_without_volumes_completes() {
+    let shop = machine_with_broken_rebuild_of(&MIGRATING_YAML.replace("['data:/data']", "[]\n    tmpfs: /data"));
+    shop.m1("import -c 'ENV VERSION=2' root.tar busybox").ok();
+
+    shop.m1("up -d").ok();
+
+    shop.wait_for("m1", UPDATE_STATE, "completed");
+    assert_eq!(shop.m1("compose exec -T db sh -c 'echo $VERSION'").ok(), "2\n");
+}

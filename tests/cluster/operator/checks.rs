@@ -1,6 +1,6 @@
 //! Compares what is really on the machines with the guarantees, and with what the managers report.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fmt::Write, fs, path::Path};
 
 use super::{
     MANAGERS, NODES,
@@ -107,6 +107,24 @@ pub fn converged(lab: &TestLab, jobs: &[String]) -> Result<(), String> {
         Some(node) => Err(format!("the database does not answer through {}", NODES[node])),
         None => Ok(()),
     }
+}
+
+/// Describes the way of a request to the database: each node's part of the routing mesh, and the processes at its end.
+pub fn way_to_database(lab: &TestLab) -> String {
+    let mesh = "ip -br address; ip rule; ip neigh; bridge fdb | grep dst; nft list ruleset | grep -w 8080";
+    let mut text = String::new();
+
+    for (index, node) in NODES.into_iter().enumerate() {
+        let answers = client::send(lab, index, 0);
+        let state = lab.lab(&["exec", node, "--", "sh", "-c", mesh]).stdout;
+        write!(text, "== {node}, through which the database answers: {answers}\n{state}").unwrap();
+    }
+
+    for (node, id) in containers(lab, "db") {
+        let processes = lab.on(node, &["top", &id, "-o", "pid,stat,wchan:30,args"]).stdout;
+        write!(text, "== the database on {node}\n{processes}").unwrap();
+    }
+    text
 }
 
 fn report_is_true(lab: &TestLab, service: &str) -> Result<(), String> {

@@ -215,7 +215,7 @@ impl<'a> Operator<'a> {
             let services = self.manage(&["service", "ls", "-q"]).stdout;
             let list: Vec<&str> = ["service", "ps", "--no-trunc"].into_iter().chain(services.lines()).collect();
             let tasks = self.manage(&list);
-            panic!("the cluster does not converge: {why}\n{}", tasks.stdout);
+            panic!("the cluster does not converge: {why}\n{}{}", tasks.stdout, checks::way_to_database(self.lab));
         }
     }
 

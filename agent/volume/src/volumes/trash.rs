@@ -30,8 +30,10 @@ const EARLIER_TRASH_DIR: &str = ".replaced";
 const NOTE_FILE: &str = "deletion.json";
 
 const KEPT_FOR: Duration = Duration::from_hours(24);
-/// The trash takes at most this part of the disk.
+/// The trash takes at most this part of the disk, unless its latest deletion alone takes more.
 const MAX_PERCENT_OF_DISK: u64 = 25;
+/// Entries that are this close together count as one deletion, such as the volumes of one `down` or restore.
+const ONE_DELETION: Duration = Duration::from_mins(1);
 /// The disk is low if less than both of these is free.
 const LOW_PERCENT: u64 = 10;
 const LOW_BYTES: u64 = 5_000_000_000;
@@ -69,19 +71,23 @@ impl TrashEntry {
     }
 }
 
-/// The sizes that decide whether the trash is too large.
 #[derive(Debug, Clone, Copy)]
 struct DiskSpace {
     total: u64,
     free: u64,
-    trash: u64,
 }
 
 impl DiskSpace {
-    fn why_too_full(self) -> Option<&'static str> {
-        if self.free < LOW_BYTES.min(self.total / 100 * LOW_PERCENT) {
+    fn is_low(self) -> bool {
+        self.free < LOW_BYTES.min(self.total / 100 * LOW_PERCENT)
+    }
+
+    /// Returns why the oldest entry of a trash with this many bytes has to go. Its share of the disk never costs a user
+    /// the deletion that they are most likely to undo.
+    fn why_too_full(self, trash: u64, is_latest_deletion: bool) -> Option<&'static str> {
+        if self.is_low() {
             Some("the disk is low")
-        } else if self.trash > self.total / 100 * MAX_PERCENT_OF_DISK {
+        } else if trash > self.total / 100 * MAX_PERCENT_OF_DISK && !is_latest_deletion {
             Some("deleted volumes take too much of the disk")
         } else {
             None
@@ -225,7 +231,7 @@ impl VolumeStore {
     /// the trash would drop its present files at once.
     pub fn undelete_in_place(&self, wanted: &str) -> Result<Volume, Error> {
         // Measuring takes long, and must not hold up other volumes.
-        let space = self.space_after_exchange(&self.latest_deleted(wanted)?)?;
+        let space = self.space_without_others(&self.latest_deleted(wanted)?)?;
 
         let entries = self.entries();
         let deleted = self.latest_deleted(wanted)?;
@@ -242,8 +248,8 @@ impl VolumeStore {
         }
         present.check_unmounted()?;
         self.check_not_sealed(name)?;
-        if let Some(why) = space.why_too_full() {
-            return Err(refusal(&format!("the trash could not keep its present files, because {why}")));
+        if space.is_low() {
+            return Err(refusal("the trash could not keep its present files, because the disk is low"));
         }
 
         // After `down`, an anonymous volume has to be given back to its service as well.
@@ -267,20 +273,18 @@ impl VolumeStore {
         Ok(volume)
     }
 
-    /// Returns the disk's space once a volume's present files are in the trash instead of this entry, and the older
-    /// entries have been dropped.
-    fn space_after_exchange(&self, deleted: &TrashEntry) -> Result<DiskSpace, Error> {
-        let present = disk_usage(&self.inner.root.join(&deleted.note.name).join(VOLUME_DATA_DIR)).unwrap_or(0);
-        let others = self.trash().into_iter().filter(|entry| entry.id != deleted.id);
+    /// Returns the disk's space once all entries but this one have been dropped. An exchange with it takes no space.
+    fn space_without_others(&self, kept: &TrashEntry) -> Result<DiskSpace, Error> {
+        let others = self.trash().into_iter().filter(|entry| entry.id != kept.id);
         let freed: u64 = others.map(|entry| self.size_in_trash(&entry)).sum();
 
-        let space = self.disk_space(present)?;
+        let space = self.disk_space()?;
         Ok(DiskSpace { free: space.free + freed, ..space })
     }
 
-    fn disk_space(&self, trash: u64) -> Result<DiskSpace, Error> {
+    fn disk_space(&self) -> Result<DiskSpace, Error> {
         let disk = rustix::fs::statvfs(&self.inner.root).map_err(std::io::Error::from)?;
-        Ok(DiskSpace { total: disk.f_blocks * disk.f_frsize, free: disk.f_bavail * disk.f_frsize, trash })
+        Ok(DiskSpace { total: disk.f_blocks * disk.f_frsize, free: disk.f_bavail * disk.f_frsize })
     }
 
     fn latest_deleted(&self, wanted: &str) -> Result<TrashEntry, Error> {
@@ -304,11 +308,14 @@ impl VolumeStore {
     pub fn sweep_trash(&self) -> Result<bool, Error> {
         let entries = self.trash();
         let mut trash: u64 = entries.iter().map(|entry| self.size_in_trash(entry)).sum();
+        let Some(latest) = entries.last().map(|entry| entry.deleted) else { return Ok(false) };
 
         for entry in entries {
-            let space = self.disk_space(trash)?;
-            let age = Duration::try_from(SystemClock.now().duration_since(entry.deleted)).unwrap_or_default();
-            let Some(why) = (age >= KEPT_FOR).then_some("a day has passed").or(space.why_too_full()) else {
+            let age_at = |time: Timestamp| Duration::try_from(time.duration_since(entry.deleted)).unwrap_or_default();
+            let why_too_full = self.disk_space()?.why_too_full(trash, age_at(latest) < ONE_DELETION);
+            let has_expired = age_at(SystemClock.now()) >= KEPT_FOR;
+
+            let Some(why) = has_expired.then_some("a day has passed").or(why_too_full) else {
                 return Ok(true);
             };
             trash = trash.saturating_sub(self.drop_from_trash(&entry, why)?);
@@ -356,11 +363,19 @@ mod tests {
 
     #[test]
     fn the_trash_gives_way_when_the_disk_is_low_or_it_has_more_than_its_share() {
-        let is_too_full = |free, trash| DiskSpace { total: 100 * GB, free, trash }.why_too_full().is_some();
+        let is_too_full = |free, trash| DiskSpace { total: 100 * GB, free }.why_too_full(trash, false).is_some();
 
         assert!(!is_too_full(6 * GB, 25 * GB));
         assert!(is_too_full(4 * GB, GB));
         assert!(is_too_full(60 * GB, 26 * GB));
+    }
+
+    #[test]
+    fn the_latest_deletion_gives_way_only_to_a_low_disk() {
+        let is_dropped = |free| DiskSpace { total: 100 * GB, free }.why_too_full(40 * GB, true).is_some();
+
+        assert!(!is_dropped(6 * GB));
+        assert!(is_dropped(4 * GB));
     }
 
     #[test]

@@ -233,8 +233,8 @@ fn outdated_copies(tables: &Tables, restored: &RestoredPart) -> Vec<String> {
 
     let warning = |node: &str| {
         format!(
-            "node {node} still has the outdated data, and would write to it if it ran without reaching the managers; \
-             start it only while they run"
+            "node {node} still has the outdated data, and its containers write to it until it reaches the managers; \
+             if the machine still runs, turn it off, and start it only while they run"
         )
     };
     nodes.map(|node| warning(node.display_name())).collect()
@@ -252,7 +252,8 @@ fn describe(parts: &[&RestoredPart], installed: &InstalledData, has_several: boo
         text += &format!(" ({})", list(parts.iter().map(name)));
     }
     if !installed.in_trash.is_empty() {
-        text += &format!("; the replaced files stay in {} for a day", installed.in_trash.join(" and "));
+        let places = installed.in_trash.join(" and ");
+        text += &format!("; the replaced files stay in {places} for a day, unless the disk is nearly full");
     }
     if !installed.set_aside.is_empty() {
         text += &format!("; what was there stays in {} until you remove it", installed.set_aside.join(" and "));

@@ -1,9 +1,13 @@
 //! How many GPUs a project has, and may come to have without a further request.
 
-use hoist_proto::spec::{
-    ContainerSpec, ProjectRule, Service, ServiceLifecycle, ServiceMode, ServiceQueueSettings, ServiceSpec, UpdateState,
+use hoist_proto::{
+    id::NodeId,
+    spec::{
+        ContainerSpec, NodeState, ProjectRule, Service, ServiceLifecycle, ServiceMode, ServiceQueueSettings,
+        ServiceSpec, UpdateState,
+    },
 };
-use hoist_store::RecordIndex;
+use hoist_store::{RecordIndex, Tables};
 
 use super::{Review, container::gpus_in};
 use crate::hash::spec_hash;
@@ -11,6 +15,16 @@ use crate::hash::spec_hash;
 /// Returns how many GPUs a container has.
 pub(super) fn gpus_of(container: &ContainerSpec) -> u64 {
     container.resources.all_requests().iter().filter_map(gpus_in).fold(0, u64::saturating_add)
+}
+
+/// Returns how many GPUs the other nodes have given to a project's containers that are no tasks.
+pub(super) fn gpus_held_on_other_nodes(tables: &Tables, project: &str, own: &NodeId) -> u64 {
+    let others = tables.nodes().iter().filter(|node| node.id != *own && node.status.state != NodeState::Down);
+    let kinds = others.flat_map(|node| &node.description.devices);
+    let gpus = kinds.filter(|kind| kind.capabilities.iter().any(|capability| capability == "gpu"));
+
+    let claims = gpus.flat_map(|kind| &kind.devices).flat_map(|device| &device.held);
+    claims.filter(|claim| claim.project.as_deref() == Some(project)).count() as u64
 }
 
 /// Returns whether the queue counts a service's GPUs against a user's quota, which `queued_gpus` requires.
@@ -57,7 +71,8 @@ impl Review<'_> {
 
     fn why_too_many(&self, count: GpuCount) -> Option<String> {
         let limits = &self.confinement.limits;
-        let (project, entry) = (&self.confinement.project, &self.confinement.entry);
+        let project = &self.confinement.project;
+        let entry = &self.confinement.entry;
         let wanted = count.beyond_queued(limits);
         if wanted <= limits.gpus.into() {
             return None;

@@ -26,7 +26,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_proto::spec::{Config, Confinement, NotAllowed, ResourceKind, Secret, ServiceSpec};
 use hoist_store::Tables;
 
-pub(super) use self::{objects::is_under_rules, request::check_project, standalone::objects_of};
+pub(super) use self::{
+    objects::{confined_owner_of_volume, is_under_rules},
+    request::check_project,
+    standalone::objects_of,
+};
 use super::ControlError;
 
 pub use start::StartPermission;

@@ -61,6 +61,19 @@ pub(in crate::control) fn is_under_rules(tables: &Tables, project: Option<&str>)
     project.is_some_and(|project| deployed.any(|(pattern, _)| name_fits(pattern, project)))
 }
 
+/// Returns the other project that has made a volume, if users who are no admins may deploy that project.
+pub(in crate::control) fn confined_owner_of_volume(
+    tables: &Tables,
+    found: &FoundObjects,
+    name: &str,
+    asking: &str,
+) -> Option<String> {
+    match owner(tables, found, ResourceKind::Volume, name) {
+        Owner::Project(project) if project != asking && is_under_rules(tables, Some(&project)) => Some(project),
+        Owner::Project(_) | Owner::Nobody | Owner::Admins => None,
+    }
+}
+
 /// Returns whether a container of the service may have this name.
 fn has_container(spec: &ServiceSpec, name: &str) -> bool {
     let Some(origin) = &spec.compose else { return false };

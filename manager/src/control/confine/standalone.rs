@@ -10,7 +10,7 @@ use hoist_proto::{
 
 use super::{
     FoundObjects, Review,
-    gpus::{gpus_of, is_charged},
+    gpus::{gpus_held_on_other_nodes, gpus_of, is_charged},
     objects::{Owner, owner},
 };
 use crate::control::{ControlApi, ControlError};
@@ -80,7 +80,9 @@ impl ControlApi {
         containers.retain(|container| container.label(label::TASK).is_none() && !container.status.state.is_final());
         containers.retain(|container| Some(container.id.as_str()) != except);
 
-        containers.iter().map(|container| gpus_of(&container.spec)).sum()
+        let here: u64 = containers.iter().map(|container| gpus_of(&container.spec)).sum();
+        let elsewhere = self.inner.store.view(|tables| gpus_held_on_other_nodes(tables, project, &self.inner.node));
+        here.saturating_add(elsewhere)
     }
 
     async fn choose_images(&self, confinement: &Confinement, spec: &mut ContainerSpec) -> Result<(), ControlError> {
@@ -96,7 +98,7 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn image_for(&self, confinement: &Confinement, name: &str) -> Result<String, ControlError> {
         let own = confinement.own_image(name);
-        if self.inner.images.find_built(&own, None).await.is_some() {
+        if self.inner.images.find_built(&own, None).await.map_err(ControlError::Precondition)?.is_some() {
             return Ok(own);
         }
 

@@ -17,7 +17,7 @@ use hoist_proto::{
 use hoist_store::{RecordIndex, Tables};
 
 use crate::{
-    control::{ControlApi, NamedImage},
+    control::{ControlApi, ControlError, NamedImage},
     networks::is_cluster,
 };
 
@@ -70,7 +70,7 @@ impl DeployedName {
 impl ControlApi {
     /// Takes over the names that a user has moved, as by `hoist build` or `hoist pull`, on the manager that has received
     /// the request. Services with `build` always get that manager's image.
-    pub(super) async fn take_newer_names(&self, project: &Project, asked: &NodeId) {
+    pub(super) async fn take_newer_names(&self, project: &Project, asked: &NodeId) -> Result<(), ControlError> {
         let images = &self.inner.images;
         let store = &self.inner.store;
         let unbuilt = project.services.values().filter(|service| service.build.is_none());
@@ -90,10 +90,11 @@ impl ControlApi {
             let age_here = images.age(&name).await.unwrap_or(Duration::MAX);
             let is_newer = here.as_ref() != Some(&there.id) && there.age.is_some_and(|age| age < age_here);
             if is_newer && !deployed.as_ref().is_some_and(is_known) {
-                let id = images.find_built(&name, Some(asked)).await;
+                let id = images.find_built(&name, Some(asked)).await.map_err(ControlError::Precondition)?;
                 tracing::info!(image = name, id, node = %asked, "took over a newer image name from another manager");
             }
         }
+        Ok(())
     }
 
     /// Returns the running images whose names refer to older ones where `up` would look them up, by name.

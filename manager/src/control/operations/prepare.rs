@@ -125,7 +125,7 @@ impl ControlApi {
 
         // Users with a role get their own images only through `build` or the registry.
         if let Some(asked) = request.passed_by.as_ref().filter(|_| known.confinement.is_none()) {
-            self.take_newer_names(&project, asked).await;
+            self.take_newer_names(&project, asked).await?;
         }
         let mut outdated = self.images_with_outdated_names(&project, &options, request.passed_by.as_ref()).await;
         outdated.retain(|name, _| !known.kept_images.contains_key(name));
@@ -137,7 +137,10 @@ impl ControlApi {
             let kept = known.kept_images.get(&image).map(|kept| kept.id.clone());
             let found = match service.build.is_some() {
                 _ if kept.is_some() => kept,
-                true => self.inner.images.find_built(&image, request.passed_by.as_ref()).await,
+                true => {
+                    let built = self.inner.images.find_built(&image, request.passed_by.as_ref()).await;
+                    built.map_err(ControlError::Precondition)?
+                }
                 false => self.inner.images.find(&image).await,
             };
             if let Some(id) = found {
@@ -167,7 +170,7 @@ impl ControlApi {
                 spec.task.registry_auth = request.credentials.get(image).cloned().map(RegistryAuth);
             }
         }
-        if known.confinement.is_some() {
+        if known.confinement.is_some() || self.inner.store.view(|tables| tables.access_rules().is_some()) {
             known.found = self.find_declared(&desired).await;
         }
         self.note_exposed_ports(&desired, &mut known).await;

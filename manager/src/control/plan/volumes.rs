@@ -15,7 +15,10 @@ use hoist_proto::{
 
 use super::ProjectPlanner;
 use crate::{
-    control::{ControlError, confine::is_under_rules},
+    control::{
+        ControlError,
+        confine::{confined_owner_of_volume, is_under_rules},
+    },
     protocol_version,
 };
 
@@ -68,6 +71,9 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
             ));
         }
         let there = planner.tables.volumes().named(name).cloned();
+        if !wanted.external && there.as_ref().is_none_or(|there| there.project.is_none()) {
+            warn_of_foreign_files(planner, name);
+        }
         let is_here = wanted.external && !planner.known.lacks(ResourceKind::Volume, name);
         let id = match there {
             None if wanted.external && !is_here && !is_template(name) && planner.tables.nodes().len() < 2 => {
@@ -170,6 +176,17 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         ids.insert(wanted.key.clone(), id);
     }
     Ok(ids)
+}
+
+/// Any name that no rule reserves is free for the users of other projects, as in `backup restore --as`.
+fn warn_of_foreign_files(planner: &mut ProjectPlanner<'_>, name: &str) {
+    let project = &planner.desired.project;
+    if let Some(owner) = confined_owner_of_volume(planner.tables, &planner.known.found, name, project) {
+        planner.warn(format!(
+            "volume {name:?} already exists, and has files of project {owner:?}; it is used as it is, so remove it if \
+             you did not expect them"
+        ));
+    }
 }
 
 /// Returns what determines where a volume's files are. Options compare as paths, because Docker Compose keeps the trailing

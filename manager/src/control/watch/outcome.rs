@@ -57,6 +57,9 @@ fn service_up(
     since: Timestamp,
 ) -> OperationProgress {
     let name = service.spec.compose.as_ref().map_or(&service.spec.name, |origin| &origin.service);
+    if let Some(why) = stuck_with_data(tables, service) {
+        return OperationProgress::Failed(why);
+    }
     if service.spec.lifecycle == ServiceLifecycle::Removed || service.spec.lifecycle == ServiceLifecycle::Stopped {
         let undone =
             rolled_back(tables, service, since).filter(|_| service.spec.lifecycle == ServiceLifecycle::Stopped);
@@ -349,8 +352,17 @@ pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Op
     }
 }
 
+fn stuck_with_data(tables: &Tables, service: &Service) -> Option<String> {
+    let why = checkpoints::why_stuck(tables, &service.id)?;
+    Some(format!("service {:?} is {why}; Hoist goes on trying", tasks::short_name(service)))
+}
+
 /// Checks whether `undo_data` has restored the volumes of the services that were rolled back.
 pub(crate) fn all_restored(tables: &Tables, services: &BTreeSet<ServiceId>) -> OperationProgress {
+    if let Some(why) = services.iter().find_map(|id| stuck_with_data(tables, tables.services().get(id)?)) {
+        return OperationProgress::Failed(why);
+    }
+
     let mut nodes = services.iter().flat_map(|id| checkpoints::nodes_to_restore(tables, id));
     let Some(id) = nodes.find(|id| tables.nodes().get(id).is_some()) else { return OperationProgress::Done };
 

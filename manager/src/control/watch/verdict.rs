@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
-    spec::{ProjectEvent, Service, ServiceLifecycle, ServiceMode, Task, TaskState, UpdateState},
+    spec::{ProjectEvent, Service, ServiceLifecycle, Task, TaskState, UpdateState},
 };
 use hoist_store::Tables;
 
@@ -75,8 +75,7 @@ pub(super) fn rolled_back(tables: &Tables, service: &Service, since: Timestamp) 
     let why = hoist_proto::spec::UpdateStatus::failure_in_rollback_message(&update.message).unwrap_or(&update.message);
     let command = tasks::revision::log_command(tables, service);
 
-    let is_scaled_to_zero = service.spec.mode == ServiceMode::Replicated { replicas: 0 } && !service.spec.is_asleep();
-    let remark = if is_scaled_to_zero { "; it is scaled to zero" } else { "" };
+    let remark = if service.spec.is_scaled_to_zero() { "; it is scaled to zero" } else { "" };
 
     Some(format!(
         "service {:?} was rolled back to image {}: {why}{remark}; see \"{command}\"",
