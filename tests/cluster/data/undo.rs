@@ -349,6 +349,6 @@ fn an_update_without_volumes_completes() {
 
     shop.m1("up -d").ok();
 
-    shop.wait_for("m1", UPDATE_STATE, "completed");
+    shop.wait_for("m1", "compose history --format {{.Outcome}}", "worked\nworked");
     assert_eq!(shop.m1("compose exec -T db sh -c 'echo $VERSION'").ok(), "2\n");
 }
