@@ -111,6 +111,7 @@ impl NodeCall for ListDeleted {
 pub(super) struct Undelete {
     pub(super) id: String,
     pub(super) new_name: Option<String>,
+    pub(super) labels: BTreeMap<String, String>,
     pub(super) replaces: bool,
 }
 
@@ -119,8 +120,8 @@ impl NodeCall for Undelete {
     const TIMEOUT: Option<Duration> = Some(ANSWER_TIMEOUT);
 
     fn into_request(self) -> Result<Request, NodeRequestError> {
-        let Self { id, new_name, replaces } = self;
-        VolumeStep::Undelete { id, new_name, replaces }.into_request()
+        let Self { id, new_name, labels, replaces } = self;
+        VolumeStep::Undelete { id, new_name, labels, replaces }.into_request()
     }
 
     async fn answer(self, state: &ApiState) -> Result<Self::Answer, ApiError> {
@@ -128,7 +129,7 @@ impl NodeCall for Undelete {
             return deleted_volumes::replace_here(state, self.id).await;
         }
 
-        deleted_volumes::undelete_here(state, self.id, self.new_name).await
+        deleted_volumes::undelete_here(state, self.id, self.new_name, self.labels).await
     }
 }
 

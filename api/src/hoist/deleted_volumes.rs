@@ -1,6 +1,6 @@
 //! `/hoist/v1/deleted-volumes`: the trash of all nodes, or on a worker its own.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     Json,
@@ -157,7 +157,7 @@ pub async fn undelete(
     let confinement = control.confinement(latest.project.as_deref().unwrap_or_default())?;
     if may_replace && is_on_any_node(&state, &control, &name).await {
         // The node checks that both belong to one project.
-        let step = Undelete { id: latest.id.clone(), new_name: None, replaces: true };
+        let step = Undelete { id: latest.id.clone(), new_name: None, labels: BTreeMap::new(), replaces: true };
         call_node(&state, node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
         if is_anonymous {
             let _ = tokio::time::timeout(CLAIM_TIMEOUT, control.wait_for_claim(&name)).await;
@@ -165,8 +165,10 @@ pub async fn undelete(
         return Ok(Json(name));
     }
 
+    // What a user with a role brings back stays the project's, also under a new name.
+    let mut spec = VolumeSpec { name: name.clone(), ..VolumeSpec::default() };
     if let Some(confinement) = confinement {
-        control.confine_volume(&confinement, &mut VolumeSpec { name: name.clone(), ..VolumeSpec::default() }).await?;
+        control.confine_volume(&confinement, &mut spec).await?;
     }
     if state.member.is_active() && is_on_any_node(&state, &control, &name).await {
         return Err(hoist_volume::Error::NameTaken(name).into());
@@ -178,7 +180,7 @@ pub async fn undelete(
 
     // An `up` that follows at once has to know where the data is.
     for (node, volume) in copies.into_iter().rev() {
-        let step = Undelete { id: volume.id, new_name: new_name.clone(), replaces: false };
+        let step = Undelete { id: volume.id, new_name: new_name.clone(), labels: spec.labels.clone(), replaces: false };
         call_node(&state, &node, step).await.map_err(|error| ApiError::conflict(chain(&error)))?;
         if !is_anonymous {
             control.note_undeleted_volume(&name, &node.id).await?;
@@ -222,15 +224,19 @@ async fn undelete_on_worker(
         // Refuses a second volume of this name in the cluster.
         state.engine.check_new_volume(name, NewVolume::Filled).await?;
     }
-    undelete_here(state, wanted, new_name).await
+    undelete_here(state, wanted, new_name, BTreeMap::new()).await
 }
 
 pub(super) async fn undelete_here(
     state: &ApiState,
     wanted: String,
     new_name: Option<String>,
+    labels: BTreeMap<String, String>,
 ) -> Result<String, ApiError> {
-    let volume = with_volumes(state, move |store| store.undelete(&wanted, new_name.as_deref())).await?;
+    let undelete = move |store: &hoist_volume::VolumeStore| {
+        store.undelete(&wanted, new_name.map(|name| VolumeSpec { name, labels, ..VolumeSpec::default() }))
+    };
+    let volume = with_volumes(state, undelete).await?;
 
     let attributes = [("driver".to_owned(), volume.driver)].into();
     state.engine.events().publish("volume", "create", EventActor { id: volume.name.clone(), attributes });

@@ -11,6 +11,7 @@ use hoist_engine::{
     WaitResult,
 };
 use hoist_image::{PullPolicy, RegistryCredentials};
+use hoist_manager::control::GpuTurn;
 use hoist_proto::spec::ContainerSpec;
 use hoist_toolbox::CleanUp;
 use hyper::upgrade::OnUpgrade;
@@ -68,9 +69,10 @@ pub async fn run(
         Some(spec) => TranslatedContainer { spec, warnings: Vec::new() },
         None => create::container_verbatim(query, run.create, ApiVersion::NEWEST)?,
     };
-    if let Some(confinement) = &confinement {
-        state.control()?.confine_one_off(confinement, &mut spec).await?;
-    }
+    let gpu_turn = match &confinement {
+        Some(confinement) => state.control()?.confine_one_off(confinement, &mut spec).await?,
+        None => None,
+    };
 
     let job = RunOperation {
         auth: run.auth.as_deref().map(auth::decode).transpose()?.flatten(),
@@ -98,14 +100,14 @@ pub async fn run(
     let stop = state.stop.clone();
     Ok(hijack.answer(session::FRAMES_CONTENT_TYPE, &state.tasks, move |taken| async move {
         tokio::select! {
-            () = job.run(ProcessSession::new(taken), made) => {}
+            () = job.run(ProcessSession::new(taken), made, gpu_turn) => {}
             () = stop.cancelled() => {}
         }
     }))
 }
 
 impl RunOperation {
-    async fn run(self, mut session: ProcessSession, made: Option<CreatedContainer>) {
+    async fn run(self, mut session: ProcessSession, made: Option<CreatedContainer>, gpu_turn: Option<GpuTurn>) {
         let made = match made {
             Some(made) => made,
             None => match self.fetch_and_create(&mut session).await {
@@ -118,7 +120,7 @@ impl RunOperation {
         let warnings = self.warnings.iter().cloned().chain(made.warnings).collect();
         // The container runs even if the client disconnects before the start.
         let _ = session.send_event(&ProcessSessionEvent::Created { id: id.clone(), warnings }).await;
-        let last = self.start_and_wait(&mut session, &id).await;
+        let last = self.start_and_wait(&mut session, &id, gpu_turn).await;
         if let Ok(last) = last {
             session.end(&last).await;
         }
@@ -159,6 +161,7 @@ impl RunOperation {
         &self,
         session: &mut ProcessSession,
         id: &str,
+        gpu_turn: Option<GpuTurn>,
     ) -> Result<ProcessSessionEvent, ClientDisconnected> {
         let engine = &self.state.engine;
         let options =
@@ -182,6 +185,8 @@ impl RunOperation {
         if let Err(err) = history::start_recorded(&self.state, &self.peer, id).await {
             return Ok(self.undo(id, err).await);
         }
+        drop(gpu_turn);
+
         let Some(attached) = attached else { return Ok(ProcessSessionEvent::Started) };
         session.send_event(&ProcessSessionEvent::Started).await?;
         let exit = async move {

@@ -146,8 +146,8 @@ pub async fn step(
             ReleaseAnonymous { services, deletes, needs_confirmation }.answer(&state).await.map(value)?
         }
         VolumeStep::ListDeleted => ListDeleted.answer(&state).await.map(value)?,
-        VolumeStep::Undelete { id, new_name, replaces } => {
-            Undelete { id, new_name, replaces }.answer(&state).await.map(value)?
+        VolumeStep::Undelete { id, new_name, labels, replaces } => {
+            Undelete { id, new_name, labels, replaces }.answer(&state).await.map(value)?
         }
         VolumeStep::HasRestic => HasRestic.answer(&state).await.map(value)?,
     })

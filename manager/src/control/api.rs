@@ -40,6 +40,7 @@ pub(crate) struct ControlApiInner {
     pub(crate) catalog: SharedCatalog,
     pub(super) image_copies: CopyBoard,
     pub(super) starts: super::operations::RunningStarts,
+    pub(super) gpu_turns: super::confine::GpuTurns,
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
@@ -74,6 +75,7 @@ impl ControlApi {
             catalog: SharedCatalog::default(),
             image_copies: CopyBoard::default(),
             starts: Default::default(),
+            gpu_turns: Default::default(),
             node,
             images,
             requests: TaskTracker::new(),

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        CheckpointPhase, ClaimScope, DataCheckpoint, DataKind, Mount, Service, Task, TaskState, VolumeStep,
-        VolumeStepError,
+        Automation, CheckpointPhase, ClaimScope, DataCheckpoint, DataKind, Mount, NodeState, Service, Task, TaskState,
+        VolumeStep, VolumeStepError,
     },
 };
-use hoist_store::{Tables, Tx};
+use hoist_store::{StoreError, Tables, Tx};
 
 use super::{ControlApi, ControlError, VolumeNodes, VolumeWorkError, notifications::change_automation};
 use crate::{
@@ -28,14 +28,46 @@ fn volumes_of(tables: &Tables, service: &Service) -> BTreeSet<String> {
 }
 
 /// Returns the service to its earlier definition, unless it has changed meanwhile.
-fn give_up(tx: &mut Tx<'_>, id: &ServiceId, spec_hash: &str, why: &str) -> Result<(), ControlError> {
+fn roll_back(tx: &mut Tx<'_>, id: &ServiceId, spec_hash: &str, why: String) -> Result<(), StoreError> {
     let service = tx.services().get(id).filter(|service| service.spec_hash == spec_hash);
     let Some((service, previous)) = service.and_then(|service| Some((service, service.previous.clone()?))) else {
         return Ok(());
     };
-    let changed =
-        tasks::rolled_back(service, *previous, tx.now(), format!("cannot copy its volumes for undo_data: {why}"));
-    Ok(tx.put(changed)?)
+    let changed = tasks::rolled_back(service, *previous, tx.now(), why);
+    tx.put(changed)
+}
+
+fn give_up(tx: &mut Tx<'_>, id: &ServiceId, spec_hash: &str, why: &str) -> Result<(), ControlError> {
+    Ok(roll_back(tx, id, spec_hash, format!("cannot copy its volumes for undo_data: {why}"))?)
+}
+
+/// Gives up the copies of a volume on lost nodes, because a backup has taken its place. An update that was undecided is
+/// rolled back: the new release must not get the restored data without a copy.
+pub(super) fn forget_lost_copies(tx: &mut Tx<'_>, volume: &str) -> Result<(), StoreError> {
+    let Some(automation) = tx.automation().cloned() else { return Ok(()) };
+    for (id, before) in &automation.checkpoints {
+        let mut checkpoint = before.clone();
+        for (node, volumes) in &mut checkpoint.volumes {
+            if tx.nodes().get(node).is_none_or(|node| node.status.state == NodeState::Down) {
+                volumes.retain(|name| name != volume);
+            }
+        }
+        if checkpoint == *before {
+            continue;
+        }
+
+        if matches!(checkpoint.phase, CheckpointPhase::Saving | CheckpointPhase::Saved) {
+            let why = format!("its node was lost, and volume {volume} was restored from a backup");
+            roll_back(tx, id, &checkpoint.spec_hash, why)?;
+        }
+
+        checkpoint.volumes.retain(|_, volumes| !volumes.is_empty());
+        checkpoint.failure = None;
+        tx.modify::<Automation>(&automation.id, |automation| {
+            automation.checkpoints.insert(id.clone(), checkpoint);
+        })?;
+    }
+    Ok(())
 }
 
 /// Stops the service, and records the phase in which its tasks wait.

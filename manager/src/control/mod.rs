@@ -51,7 +51,7 @@ pub use access::TokenRefusal;
 pub use api::{ControlApi, EventStream};
 pub(crate) use cluster::begin_generation;
 pub use cluster::{ClusterJoinTokens, OpenedCluster};
-pub use confine::StartPermission;
+pub use confine::{GpuTurn, StartPermission};
 pub use counts::RecordCounts;
 pub use error::ControlError;
 pub use files::{FileChange, StoredFile};

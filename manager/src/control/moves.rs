@@ -176,7 +176,9 @@ impl ControlApi {
                     .map(|_| moves::group(tables, name, node))?;
                 let first = group.iter().find(|name| tables.volumes().named(name).is_some());
                 let is_due = moves::group_leaves_on_drain(tables, &group)
-                    && group.iter().all(|name| moves::move_of(tables, name).is_none());
+                    && group
+                        .iter()
+                        .all(|name| moves::move_of(tables, name).is_none() && !checkpoints::covers(tables, name));
                 let takers = tables
                     .nodes()
                     .iter()

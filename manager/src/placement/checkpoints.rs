@@ -13,6 +13,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
+use super::volumes;
 use crate::tasks::{Uptime, has_outlasted, is_changing_image, update_config, uptime, with_rollback};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,14 +46,33 @@ pub(crate) fn next_step(tables: &Tables, id: &ServiceId) -> Option<CheckpointSte
     }
 }
 
+fn is_restore_due(tables: &Tables, id: &ServiceId) -> bool {
+    matches!(next_step(tables, id), Some(CheckpointStep::BeginRestore | CheckpointStep::Restore(_)))
+}
+
+/// Returns another service whose copy is about to replace the files of one of this service's volumes. A restore outlives
+/// its service, so after `down` and `up` it would undo what the successor has written.
+fn other_with_due_restore<'a>(tables: &'a Tables, id: &ServiceId) -> Option<&'a ServiceId> {
+    let is_mounted = |name: &String| {
+        tables.tasks_of(id).flat_map(|task| volumes::all_names_of(tables, task)).any(|mounted| mounted == *name)
+    };
+
+    let others = tables.automation()?.checkpoints.iter().filter(|(other, _)| *other != id);
+    let mut due = others.filter(|(other, _)| is_restore_due(tables, other));
+    due.find(|(_, checkpoint)| checkpoint.volumes.values().flatten().any(is_mounted)).map(|(other, _)| other)
+}
+
 /// Returns why the tasks of a service may not start.
 pub(crate) fn why_held(tables: &Tables, id: &ServiceId) -> Option<&'static str> {
     const SAVING: &str = "waiting until its volumes have been copied";
+    const RESTORING: &str = "waiting until its volumes have been restored";
+    if other_with_due_restore(tables, id).is_some() {
+        return Some(RESTORING);
+    }
+
     match next_step(tables, id)? {
         CheckpointStep::Begin | CheckpointStep::Save(_) => Some(SAVING),
-        CheckpointStep::BeginRestore | CheckpointStep::Restore(_) => {
-            Some("waiting until its volumes have been restored")
-        }
+        CheckpointStep::BeginRestore | CheckpointStep::Restore(_) => Some(RESTORING),
         CheckpointStep::Discard(_) => {
             tables.services().get(id).filter(|service| is_changing_image(service)).map(|_| SAVING)
         }
@@ -61,7 +81,8 @@ pub(crate) fn why_held(tables: &Tables, id: &ServiceId) -> Option<&'static str> 
 
 /// Returns why a service's tasks are held for longer than it takes to copy or restore its volumes.
 pub(crate) fn why_stuck(tables: &Tables, id: &ServiceId) -> Option<String> {
-    let failure = of(tables, id)?.failure.as_ref()?;
+    let owner = other_with_due_restore(tables, id).unwrap_or(id);
+    let failure = of(tables, owner)?.failure.as_ref()?;
     Some(format!("{}, which keeps failing: {failure}", why_held(tables, id)?))
 }
 
@@ -129,7 +150,7 @@ pub(crate) fn trial_without_replicas(tables: &Tables, service: &Service) -> Opti
 
 /// Returns the nodes on which a service's volumes are about to be restored.
 pub(crate) fn nodes_to_restore<'a>(tables: &'a Tables, id: &ServiceId) -> impl Iterator<Item = &'a NodeId> + use<'a> {
-    let is_due = matches!(next_step(tables, id), Some(CheckpointStep::BeginRestore | CheckpointStep::Restore(_)));
+    let is_due = is_restore_due(tables, id);
     of(tables, id).filter(|_| is_due).into_iter().flat_map(|checkpoint| checkpoint.volumes.keys())
 }
 
@@ -139,10 +160,16 @@ fn end_trial(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), StoreError> {
     on_trial.iter().try_for_each(|task| tx.modify::<Task>(task, |task| task.is_on_trial = false))
 }
 
+/// Returns the nodes on which a volume has a copy that may yet be restored.
+pub(crate) fn nodes_with_copy<'a>(tables: &'a Tables, name: &'a str) -> impl Iterator<Item = &'a NodeId> {
+    let checkpoints = tables.automation().into_iter().flat_map(|automation| automation.checkpoints.values());
+    let copies = checkpoints.flat_map(|checkpoint| &checkpoint.volumes);
+    copies.filter(move |(_, volumes)| volumes.iter().any(|volume| volume == name)).map(|(node, _)| node)
+}
+
 /// Returns whether a volume has a copy that may yet be restored.
 pub(crate) fn covers(tables: &Tables, name: &str) -> bool {
-    let checkpoints = tables.automation().into_iter().flat_map(|automation| automation.checkpoints.values());
-    checkpoints.flat_map(|checkpoint| checkpoint.volumes.values().flatten()).any(|volume| volume == name)
+    nodes_with_copy(tables, name).next().is_some()
 }
 
 /// Returns whether what is in a volume now may yet be undone.

@@ -106,6 +106,9 @@ pub enum VolumeStep {
     Undelete {
         id: String,
         new_name: Option<String>,
+        /// The labels that it gets with a new name. Nodes before 0.20 give it none.
+        #[serde(default)]
+        labels: BTreeMap<String, String>,
         /// Whether its files take the place of those of the volume with its name. Nodes before 0.18 refuse instead.
         #[serde(default)]
         replaces: bool,

@@ -335,6 +335,7 @@ fn the_gpus_of_a_one_off_container_count_on_other_managers() {
     for command in ["compose run -d llm", "up -d", "compose scale llm=1"] {
         ci.is_refused(command, "may have 1 GPUs, and asks for 2");
     }
+    ci.is_refused("up -d", "container shop-one on node m2");
 
     team.at("m2", "stop shop-one").ok();
     assert!(wait_until(|| !team.m1("node inspect m2").ok().contains("shop-one")));
@@ -352,4 +353,33 @@ fn an_admin_is_told_of_a_volume_that_another_project_has_made_under_its_name() {
     let said = team.m1("compose -p wiki -f wiki.yaml up -d").stderr;
 
     assert!(said.contains(r#"volume "wiki_data" already exists, and has files of project "shop""#), "{said}");
+}
+
+#[test]
+fn one_off_containers_that_start_at_once_stay_within_the_gpus_of_the_rule() {
+    let team = Team::in_lab(ShopLab::with_gpus(4), 1);
+    team.set_rules(&RULES.replace("ports: [8080]", "gpus: 2"));
+    let ci = team.user("ci", "shop");
+    ci.up(&format!("services: {{web: {{{IDLE}}}, eval: {{{IDLE}, profiles: [eval], gpus: [{{count: 1}}]}}}}")).ok();
+
+    ci.sh("for run in 1 2 3 4; do hoist compose run -d eval & done; wait").ok();
+
+    assert_eq!(team.m1("ps -q -f name=eval").ok().lines().count(), 2);
+}
+
+#[test]
+fn a_volume_stays_its_project_s_through_an_admin_s_restore_and_a_new_name() {
+    let team = Team::new(1, 0);
+    team.shell("m1", "hoist backup target add offsite $PWD/offsite").ok();
+    let ci = team.user("ci", "shop");
+    let db = format!("db: {{{IDLE}, volumes: ['data:/data'], x-hoist-backup: {{to: offsite}}}}");
+    let file = format!("services: {{{db}}}\nvolumes: {{data: {{}}}}");
+    ci.up(&file).ok();
+    ci.sh("hoist compose exec -T db sh -c 'echo one >/data/rows'; hoist backup run shop; hoist down -v").ok();
+
+    team.shell("m1", "hoist volume prune -f; hoist backup restore shop_data").ok();
+    ci.up(&file).ok();
+    ci.sh("hoist down -v; hoist volume undelete shop_data --as shop_before").ok();
+
+    assert_eq!(ci.hoist("compose run --rm -T -v shop_before:/before db cat /before/rows").ok(), "one\n");
 }

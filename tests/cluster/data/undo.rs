@@ -343,6 +343,58 @@ fn a_restore_that_keeps_failing_is_reported_and_made_once_it_can_be() {
 }
 
 #[test]
+fn a_service_waits_for_the_restore_that_its_predecessor_has_left() {
+    let shop = machine_with_broken_rebuild();
+    thread::scope(|scope| {
+        scope.spawn(|| shop.m1("up -d"));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+        shop.m1("run -d --init --name reader -v shop_data:/data:ro busybox sleep 1000").ok();
+        shop.m1("down").ok();
+    });
+    shop.m1("import root.tar busybox").ok();
+
+    assert!(shop.m1("up -d").fails(1).contains("keeps failing"));
+    assert_eq!(shop.m1(READ_ROWS).ok(), "good\nbroken\n", "nothing is written that the restore would undo");
+
+    shop.m1("rm -f reader").ok();
+    shop.wait_for("m1", "volume ls --deleted", "shop_data");
+    shop.m1("up -d").ok();
+    assert!(wait_until(|| shop.rows() == "good\ngood\n"));
+}
+
+#[test]
+fn a_backup_replaces_the_volume_of_a_node_that_was_lost_on_trial() {
+    let shop = ShopLab::new(1, 2);
+    let file = MIGRATING_YAML.replace("    init:", "    x-hoist-backup: {to: offsite}\n    init:");
+    shop.shell(
+        "m1",
+        "hoist backup target add offsite $PWD/offsite; hoist import -c 'ENV RELEASE=broken' root.tar broken",
+    )
+    .ok();
+    shop.up(&file).ok();
+    shop.rows();
+    shop.m1("backup run shop").ok();
+    let lost = shop.node_of("shop_db");
+    let other = if lost == "w1" { "w2" } else { "w1" };
+
+    thread::scope(|scope| {
+        scope.spawn(|| shop.up(&file.replace("image: busybox", "image: broken")));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+        shop.lab(&["kill", &lost]).ok();
+        shop.wait_until_down(&lost);
+
+        shop.m1(&format!("backup restore shop_data --node {other}")).ok();
+    });
+    assert_undone(&shop);
+
+    shop.lab(&["start", &lost]).ok();
+    shop.wait_for("m1", "volume ls --deleted", "shop_data");
+    shop.m1("volume undelete shop_data --as before").ok();
+    assert_eq!(shop.at(&lost, "run --rm -v before:/data:ro busybox cat /data/rows").ok(), "good\n");
+    assert_eq!(shop.rows(), "good\ngood\n");
+}
+
+#[test]
 fn an_update_without_volumes_completes() {
     let shop = machine_with_broken_rebuild_of(&MIGRATING_YAML.replace("['data:/data']", "[]\n    tmpfs: /data"));
     shop.m1("import -c 'ENV VERSION=2' root.tar busybox").ok();

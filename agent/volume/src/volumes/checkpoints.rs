@@ -72,6 +72,18 @@ impl VolumeStore {
         let _ = std::fs::remove_dir(saved);
         Ok(())
     }
+
+    /// Moves all copies of a volume to the trash. The managers have given them up while this node was away.
+    pub(super) fn end_checkpoints_of(&self, name: &str) -> Result<(), Error> {
+        for entry in fs_err::read_dir(&self.inner.root)? {
+            let file_name = entry?.file_name();
+            let id = file_name.to_str().and_then(|text| text.strip_prefix('.')?.strip_suffix(CHECKPOINT_SUFFIX));
+            if let Some(id) = id {
+                self.end_checkpoint(id, &[name.to_owned()], false)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

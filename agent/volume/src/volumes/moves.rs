@@ -269,6 +269,7 @@ impl VolumeStore {
     /// Fails while a container has it mounted.
     pub fn set_aside(&self, name: &str, new_name: &str) -> Result<(), Error> {
         self.entries().get(name).map_or(Ok(()), VolumeEntry::check_unmounted)?;
+        self.end_checkpoints_of(name)?;
         self.end_claims("another copy has replaced its volume", |_, data| data.source == name);
 
         let mut entries = self.entries();

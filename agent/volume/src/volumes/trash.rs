@@ -183,25 +183,26 @@ impl VolumeStore {
         self.trash().into_iter().rev().map(describe).collect()
     }
 
-    /// Brings back the latest deleted volume with this name or id, optionally under a new name.
+    /// Brings back the latest deleted volume with this name or id, optionally with a new name and new labels.
     ///
     /// # Errors
     /// [`Error::NotDeleted`], [`Error::NameTaken`] and [`Error::Superseded`].
-    pub fn undelete(&self, wanted: &str, new_name: Option<&str>) -> Result<Volume, Error> {
+    pub fn undelete(&self, wanted: &str, renamed: Option<VolumeSpec>) -> Result<Volume, Error> {
         let mut entries = self.entries();
         let TrashEntry { dir, note, .. } = self.latest_deleted(wanted)?;
-        let name = valid_name(new_name.unwrap_or(&note.name))?;
+        let spec = renamed.unwrap_or_else(|| VolumeSpec { name: note.name.clone(), ..VolumeSpec::default() });
+        let name = valid_name(&spec.name)?;
         if entries.contains_key(name) {
             return Err(Error::NameTaken(name.to_owned()));
         }
 
-        // Under another name it is a plain volume: no project's, and no copy that competes with the original.
+        // Under another name it is a plain volume: no service's, and no copy that competes with the original.
         let is_same = name == note.name;
         let claims = if is_same { note.claims } else { Vec::new() };
         claims.iter().try_for_each(|claim| self.check_not_superseded(claim))?;
 
         let recorded = read_record(&dir).filter(|_| is_same);
-        let mut volume = recorded.unwrap_or_else(|| new_volume(name.to_owned(), VolumeSpec::default()));
+        let mut volume = recorded.unwrap_or_else(|| new_volume(name.to_owned(), spec.clone()));
         volume.anonymous = volume.labels.contains_key(ANONYMOUS_LABEL);
         volume.mountpoint = self.inner.root.join(name).join(VOLUME_DATA_DIR);
         write(&dir, &volume)?;
@@ -390,7 +391,7 @@ mod tests {
         let names = || store.deleted().into_iter().map(|volume| volume.name).collect::<Vec<_>>();
         assert_eq!(names(), ["recent", "old"]);
 
-        store.undelete("recent", Some("back")).unwrap();
+        store.undelete("recent", Some(VolumeSpec { name: "back".into(), ..VolumeSpec::default() })).unwrap();
         assert!(!store.sweep_trash().unwrap());
         assert_eq!((names().len(), store.list().len()), (0, 1));
     }

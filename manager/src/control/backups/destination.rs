@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, path::Path};
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
+    label,
     spec::{
         BackupPart, Claim, ClaimScope, ClusterClaim, DataKind, Mount, MountKind, NodeState, PartOwner,
         RestoreDestination, RestoredPart, Task, TaskState, WrittenData,
@@ -80,6 +81,22 @@ pub(super) fn present_node<'a>(tables: &'a Tables, part: &BackupPart) -> Option<
     let claimed = || part.owners.iter().find_map(|owner| claim_of(tables, part, owner)).map(|record| &record.node);
     let placed = || owner_tasks(tables, part).into_iter().find(|task| task.slot != 0)?.node.as_ref();
     holder.or_else(claimed).or_else(placed).filter(|node| tables.nodes().get(node).is_some())
+}
+
+/// Returns the project to which a restored volume belongs. Only the label says so once the volume is in the trash.
+fn project_of_volume<'a>(tables: &'a Tables, part: &'a BackupPart) -> Option<&'a String> {
+    if part.kind != DataKind::Volume {
+        return None;
+    }
+
+    match tables.volumes().named(&part.source) {
+        Some(volume) if volume.project.is_some() || volume.external => volume.project.as_ref(),
+        // A project may also have written to an external volume, which seldom has a default name.
+        _ => {
+            let mut writers = part.owners.iter().filter_map(|owner| owner.project.as_ref());
+            writers.find(|project| part.source.starts_with(&format!("{project}_")))
+        }
+    }
 }
 
 pub(super) struct RestorePlanner<'a> {
@@ -228,11 +245,14 @@ impl RestorePlanner<'_> {
             generation: Some(claims::highest_generation(tables, &owner.replica).unwrap_or_default() + 1),
         };
 
+        let mut labels = entry.snapshot.note.labels.clone();
+        labels.extend(project_of_volume(tables, part).map(|project| (label::PROJECT.to_owned(), project.clone())));
+
         RestoreDestination {
             kind: part.kind,
             may_replace: used.is_some(),
             generation: if is_single_volume(part) { self.next_generation(&source) } else { 0 },
-            labels: entry.snapshot.note.labels.clone(),
+            labels,
             claims: part.owners.iter().filter(|_| needs_claims).map(claim_for).collect(),
             source,
         }
@@ -251,8 +271,8 @@ impl RestorePlanner<'_> {
             "its move waits for a node that is down; if that is lost, remove it with \"hoist node rm\"".to_owned()
         } else if let Some(target) = targets::inside(tables, source) {
             format!("it contains backup target {target}; move that, or use --as")
-        } else if checkpoints::covers(tables, source) {
-            "its service is being updated".to_owned()
+        } else if checkpoints::nodes_with_copy(tables, source).any(|node| is_up(tables, node)) {
+            "its service is being updated; wait until that has ended, or end it with \"hoist compose stop\"".to_owned()
         } else if !is_up(tables, &restored.node) {
             format!("node {node} is down")
         } else if is_older(tables, &restored.node) && (*kind != DataKind::Volume || !claims.is_empty()) {

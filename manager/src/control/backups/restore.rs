@@ -26,6 +26,7 @@ use crate::{
     claims,
     control::{
         ControlError,
+        checkpoints::forget_lost_copies,
         replaced_copies::{note_holder, note_restored_volume},
     },
     tasks,
@@ -203,6 +204,7 @@ fn record(
     installed: &InstalledData,
 ) -> Result<(), StoreError> {
     for RestoredPart { destination, snapshot, .. } in parts {
+        forget_lost_copies(tx, &destination.source)?;
         match destination.kind {
             DataKind::Volume if destination.generation > 0 => {
                 note_restored_volume(tx, &destination.source, node, destination.generation)?

@@ -1,11 +1,10 @@
 //! How many GPUs a project has, and may come to have without a further request.
 
-use hoist_proto::{
-    id::NodeId,
-    spec::{
-        ContainerSpec, NodeState, ProjectRule, Service, ServiceLifecycle, ServiceMode, ServiceQueueSettings,
-        ServiceSpec, UpdateState,
-    },
+use std::collections::BTreeSet;
+
+use hoist_proto::spec::{
+    ContainerSpec, Node, ProjectRule, Service, ServiceLifecycle, ServiceMode, ServiceQueueSettings, ServiceSpec,
+    UpdateState,
 };
 use hoist_store::{RecordIndex, Tables};
 
@@ -17,14 +16,20 @@ pub(super) fn gpus_of(container: &ContainerSpec) -> u64 {
     container.resources.all_requests().iter().filter_map(gpus_in).fold(0, u64::saturating_add)
 }
 
-/// Returns how many GPUs the other nodes have given to a project's containers that are no tasks.
-pub(super) fn gpus_held_on_other_nodes(tables: &Tables, project: &str, own: &NodeId) -> u64 {
-    let others = tables.nodes().iter().filter(|node| node.id != *own && node.status.state != NodeState::Down);
-    let kinds = others.flat_map(|node| &node.description.devices);
-    let gpus = kinds.filter(|kind| kind.capabilities.iter().any(|capability| capability == "gpu"));
+/// Returns the node and the container's name for each GPU that a project holds outside its services. A node that is down
+/// may still run its containers.
+pub(super) fn gpus_held_without_task<'a>(
+    tables: &'a Tables,
+    project: &'a str,
+) -> impl Iterator<Item = (&'a Node, &'a str)> {
+    tables.nodes().iter().flat_map(move |node| {
+        let kinds = node.description.devices.iter();
+        let gpus = kinds.filter(|kind| kind.capabilities.iter().any(|capability| capability == "gpu"));
+        let claims = gpus.flat_map(|kind| &kind.devices).flat_map(|device| &device.held);
 
-    let claims = gpus.flat_map(|kind| &kind.devices).flat_map(|device| &device.held);
-    claims.filter(|claim| claim.project.as_deref() == Some(project)).count() as u64
+        let own = claims.filter(move |claim| claim.project.as_deref() == Some(project));
+        own.map(move |claim| (&**node, claim.holder.as_str()))
+    })
 }
 
 /// Returns whether the queue counts a service's GPUs against a user's quota, which `queued_gpus` requires.
@@ -66,7 +71,20 @@ impl Review<'_> {
         let planned = self.services().map(|spec| self.most_gpus(spec)).fold(others, GpuCount::plus);
 
         let refusal = self.why_too_many(planned).or_else(|| self.why_too_many_after_failure(others));
-        self.refusals.extend(refusal);
+        self.refusals.extend(refusal.map(|why| why + &self.unexpected_holders()));
+    }
+
+    /// Names what counts against the rule although `compose ps` on this manager may not show it as running.
+    fn unexpected_holders(&self) -> String {
+        let held = gpus_held_without_task(self.tables, &self.confinement.project);
+        let containers = held.map(|(node, name)| format!("container {name} on node {}", node.display_name()));
+
+        let is_stopped = |spec: &&ServiceSpec| spec.lifecycle == ServiceLifecycle::Stopped;
+        let stopped = self.services().filter(is_stopped).filter(|spec| self.most_gpus(spec).all > 0);
+        let services = stopped.map(|spec| format!("the stopped service {}", spec.name));
+
+        let holders = Vec::from_iter(containers.chain(services).collect::<BTreeSet<_>>());
+        if holders.is_empty() { String::new() } else { format!("; these count too: {}", holders.join(", ")) }
     }
 
     fn why_too_many(&self, count: GpuCount) -> Option<String> {

@@ -7,6 +7,7 @@
 //! - `gpus`: what all of a project's containers have together.
 //! - `request`: what must be refused before the daemon reads a file or fetches an image.
 //! - `standalone`: containers, volumes and networks that go straight to the engine, as for `compose run`.
+//! - `turns`: the order in which such containers with GPUs are checked.
 //! - `start`: existing containers and services that a user starts again.
 //! - `job_images`: the other direction, in which a user of the queue asks for a project's image.
 
@@ -20,6 +21,7 @@ mod standalone;
 mod start;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,10 +32,12 @@ pub(super) use self::{
     objects::{confined_owner_of_volume, is_under_rules},
     request::check_project,
     standalone::objects_of,
+    turns::GpuTurns,
 };
 use super::ControlError;
 
 pub use start::StartPermission;
+pub use turns::GpuTurn;
 
 /// The volumes and networks that some node has, each with the project in its labels.
 pub(crate) type FoundObjects = BTreeMap<(ResourceKind, String), Option<String>>;

@@ -9,8 +9,8 @@ use hoist_proto::{
 };
 
 use super::{
-    FoundObjects, Review,
-    gpus::{gpus_held_on_other_nodes, gpus_of, is_charged},
+    FoundObjects, GpuTurn, Review,
+    gpus::{gpus_held_without_task, gpus_of, is_charged},
     objects::{Owner, owner},
 };
 use crate::control::{ControlApi, ControlError};
@@ -41,7 +41,7 @@ impl ControlApi {
         &self,
         confinement: &Confinement,
         spec: &mut ContainerSpec,
-    ) -> Result<(), ControlError> {
+    ) -> Result<Option<GpuTurn>, ControlError> {
         self.choose_images(confinement, spec).await?;
         spec.labels.entry(label::PROJECT.to_owned()).or_insert_with(|| confinement.project.clone());
         spec.labels.insert(label::ONE_OFF.to_owned(), "True".to_owned());
@@ -50,6 +50,10 @@ impl ControlApi {
             mount.labels.entry(label::PROJECT.to_owned()).or_insert_with(|| confinement.project.clone());
         }
 
+        let turn = match gpus_of(spec) {
+            0 => None,
+            _ => Some(self.inner.gpu_turns.take(&confinement.project).await),
+        };
         let gpus_of_others = self.gpus_outside_services(&confinement.project, None).await;
         let found = self.find_objects(objects_of(spec).collect()).await;
         self.review(confinement, &found, |review| {
@@ -63,7 +67,8 @@ impl ControlApi {
             if gpus_of(spec) > 0 {
                 review.gpus(gpus_of(spec).saturating_add(gpus_of_others));
             }
-        })
+        })?;
+        Ok(turn)
     }
 
     /// Counts the GPUs of a project's one-off containers, if the caller is bound by the project's rule.
@@ -81,8 +86,10 @@ impl ControlApi {
         containers.retain(|container| Some(container.id.as_str()) != except);
 
         let here: u64 = containers.iter().map(|container| gpus_of(&container.spec)).sum();
-        let elsewhere = self.inner.store.view(|tables| gpus_held_on_other_nodes(tables, project, &self.inner.node));
-        here.saturating_add(elsewhere)
+        let elsewhere = self.inner.store.view(|tables| {
+            gpus_held_without_task(tables, project).filter(|(node, _)| node.id != self.inner.node).count()
+        });
+        here.saturating_add(elsewhere as u64)
     }
 
     async fn choose_images(&self, confinement: &Confinement, spec: &mut ContainerSpec) -> Result<(), ControlError> {

@@ -26,6 +26,7 @@ use crate::{
         watch::{OperationFailure, OperationProgress, ProgressWatcher},
     },
     networks::is_cluster,
+    placement::checkpoints,
     tasks::{self, has_own_update, release},
 };
 
@@ -156,6 +157,9 @@ fn can_be_undone(service: &Service) -> bool {
 /// Whether a container of the service is being stopped, created or started, and waits for no dependency.
 fn is_on_its_way(tables: &Tables, service: &Service) -> bool {
     if service.spec.lifecycle != ServiceLifecycle::Running || !tasks::is_on_one_machine(tables, &service.spec) {
+        return false;
+    }
+    if checkpoints::why_stuck(tables, &service.id).is_some() {
         return false;
     }
 

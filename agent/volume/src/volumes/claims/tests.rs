@@ -165,6 +165,6 @@ fn an_anonymous_volume_from_the_trash_does_not_displace_its_successor() {
     let claims = node.store.claims();
 
     assert_matches!(node.store.undelete(&deleted, None), Err(Error::Superseded { .. }));
-    node.store.undelete(&deleted, Some("before")).unwrap();
+    node.store.undelete(&deleted, Some(VolumeSpec { name: "before".into(), ..VolumeSpec::default() })).unwrap();
     assert_eq!(node.store.claims(), claims);
 }
