@@ -70,6 +70,23 @@ pub(super) fn forget_lost_copies(tx: &mut Tx<'_>, volume: &str) -> Result<(), St
     Ok(())
 }
 
+/// Returns a checkpoint's volumes by the nodes that have them now. A machine that was removed, and has joined again, is
+/// another node with the same copies.
+fn present_places(tables: &Tables, checkpoint: &DataCheckpoint) -> BTreeMap<NodeId, Vec<String>> {
+    let exists = |node: &&NodeId| tables.nodes().get(node).is_some();
+    let mut places: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
+
+    for (recorded, volumes) in &checkpoint.volumes {
+        for volume in volumes {
+            let node = Some(recorded).filter(exists).or_else(|| moves::location(tables, volume).filter(exists));
+            if let Some(node) = node {
+                places.entry(node.clone()).or_default().push(volume.clone());
+            }
+        }
+    }
+    places
+}
+
 /// Stops the service, and records the phase in which its tasks wait.
 fn stop(tx: &mut Tx<'_>, id: &ServiceId, checkpoint: DataCheckpoint) -> Result<(), ControlError> {
     checkpoint.volumes.iter().try_for_each(|(node, volumes)| moves::stop_users(tx, node, volumes))?;
@@ -160,7 +177,7 @@ impl ControlApi {
         | CheckpointStep::Restore(checkpoint)
         | CheckpointStep::Discard(checkpoint) = &step
         {
-            for (node, volumes) in checkpoint.volumes.iter().filter(|(node, _)| self.node(node.as_str()).is_ok()) {
+            for (node, volumes) in &self.inner.store.view(|tables| present_places(tables, checkpoint)) {
                 self.wait_for_stopping_users(node, volumes).await?;
                 // The last report of a task may show that it has been ready after all.
                 if self.inner.store.view(|tables| checkpoints::next_step(tables, id)).as_ref() != Some(&step) {

@@ -363,6 +363,21 @@ fn a_service_waits_for_the_restore_that_its_predecessor_has_left() {
 }
 
 #[test]
+fn a_node_that_was_removed_on_trial_and_joins_again_gets_its_data_restored() {
+    let check = "    healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 20}\n    init:";
+    let shop = interrupted_update(&MIGRATING_YAML.replace("    init:", check), |shop| {
+        switch_off(shop);
+        shop.wait_until_down("w1");
+        shop.m1("node rm w1").ok();
+    });
+
+    shop.at("w1", "swarm leave --force").ok();
+    shop.join("w1");
+
+    assert_undone(&shop);
+}
+
+#[test]
 fn a_backup_replaces_the_volume_of_a_node_that_was_lost_on_trial() {
     let shop = ShopLab::new(1, 2);
     let file = MIGRATING_YAML.replace("    init:", "    x-hoist-backup: {to: offsite}\n    init:");
