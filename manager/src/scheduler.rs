@@ -83,6 +83,8 @@ impl SchedulerLoopState {
                 if (&before.moves, &before.checkpoints) != (&after.moves, &after.checkpoints) {
                     self.fresh.append(&mut self.followers);
                 }
+                // A step of `undo_data` that kept failing may have succeeded.
+                roomier |= before.checkpoints != after.checkpoints;
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {
                 // The service's tasks may now be allowed to start without their volumes.
                 roomier |= before.spec.labels != after.spec.labels;

@@ -71,20 +71,31 @@ pub(super) fn forget_lost_copies(tx: &mut Tx<'_>, volume: &str) -> Result<(), St
 }
 
 /// Returns a checkpoint's volumes by the nodes that have them now. A machine that was removed, and has joined again, is
-/// another node with the same copies.
-fn present_places(tables: &Tables, checkpoint: &DataCheckpoint) -> BTreeMap<NodeId, Vec<String>> {
-    let exists = |node: &&NodeId| tables.nodes().get(node).is_some();
+/// another node with the same copies. So a restore waits for it, as long as a service expects its data.
+fn present_places(
+    tables: &Tables,
+    checkpoint: &DataCheckpoint,
+    restores: bool,
+) -> Result<BTreeMap<NodeId, Vec<String>>, ControlError> {
     let mut places: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-
     for (recorded, volumes) in &checkpoint.volumes {
         for volume in volumes {
-            let node = Some(recorded).filter(exists).or_else(|| moves::location(tables, volume).filter(exists));
-            if let Some(node) = node {
-                places.entry(node.clone()).or_default().push(volume.clone());
+            let claims = claims::on_source(tables, volume);
+            let mut nodes = std::iter::once(recorded).chain(claims.iter().map(|record| &record.node));
+
+            match nodes.find(|node| tables.nodes().get(node).is_some()) {
+                Some(node) => places.entry(node.clone()).or_default().push(volume.clone()),
+                None if restores && !claims.is_empty() => {
+                    return Err(ControlError::Precondition(format!(
+                        "volume {volume} was on a node that was removed (join it again; or restore it: hoist backup \
+                         restore {volume}; or start without it: hoist volume forget {volume})"
+                    )));
+                }
+                None => {}
             }
         }
     }
-    places
+    Ok(places)
 }
 
 /// Stops the service, and records the phase in which its tasks wait.
@@ -177,7 +188,8 @@ impl ControlApi {
         | CheckpointStep::Restore(checkpoint)
         | CheckpointStep::Discard(checkpoint) = &step
         {
-            for (node, volumes) in &self.inner.store.view(|tables| present_places(tables, checkpoint)) {
+            let restores = matches!(step, CheckpointStep::Restore(_));
+            for (node, volumes) in &self.inner.store.view(|tables| present_places(tables, checkpoint, restores))? {
                 self.wait_for_stopping_users(node, volumes).await?;
                 // The last report of a task may show that it has been ready after all.
                 if self.inner.store.view(|tables| checkpoints::next_step(tables, id)).as_ref() != Some(&step) {
@@ -190,7 +202,6 @@ impl ControlApi {
                         saved => saved?,
                     }
                 } else {
-                    let restores = matches!(step, CheckpointStep::Restore(_));
                     nodes.step(node, VolumeStep::EndCheckpoint { id, volumes, restores }).await?;
                 }
             }

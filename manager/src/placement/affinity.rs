@@ -117,8 +117,11 @@ impl AffinityResolver {
                 "waiting until a replaced copy of its volume {volume} has been set aside"
             ));
         }
+        if let Some(why) = checkpoints::why_stuck(tables, &task.service) {
+            return NodeAffinity::Nowhere(why);
+        }
         if let Some(why) = checkpoints::why_held(tables, &task.service) {
-            return NodeAffinity::Waits(checkpoints::why_stuck(tables, &task.service).unwrap_or_else(|| why.into()));
+            return NodeAffinity::Waits(why.into());
         }
         let mut with = None;
         for (container, service) in companions_of(tables, task) {

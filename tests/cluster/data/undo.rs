@@ -362,16 +362,33 @@ fn a_service_waits_for_the_restore_that_its_predecessor_has_left() {
     assert!(wait_until(|| shop.rows() == "good\ngood\n"));
 }
 
-#[test]
-fn a_node_that_was_removed_on_trial_and_joins_again_gets_its_data_restored() {
+/// Removes the worker from the cluster while the image `broken` is on trial there, and then runs a script.
+fn removed_on_trial(script: &str) -> ShopLab {
     let check = "    healthcheck: {test: test -z \"$$RELEASE\", interval: 1s, retries: 20}\n    init:";
     let shop = interrupted_update(&MIGRATING_YAML.replace("    init:", check), |shop| {
         switch_off(shop);
         shop.wait_until_down("w1");
-        shop.m1("node rm w1").ok();
+        shop.shell("m1", &format!("hoist node rm w1; {script}")).ok();
     });
 
     shop.at("w1", "swarm leave --force").ok();
+    shop
+}
+
+#[test]
+fn a_node_that_was_removed_on_trial_and_joins_again_gets_its_data_restored() {
+    let shop = removed_on_trial("");
+
+    shop.join("w1");
+
+    assert_undone(&shop);
+}
+
+#[test]
+fn a_restore_waits_for_a_node_that_was_removed_on_trial() {
+    let shop = removed_on_trial("hoist service rollback -d shop_db");
+    shop.wait_for("m1", "service ps --no-trunc shop_db", "was on a node that was removed");
+
     shop.join("w1");
 
     assert_undone(&shop);
