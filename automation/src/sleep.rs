@@ -36,6 +36,13 @@ enum Duty {
     NotServing,
     /// It is asleep, and a start would make a restore of its data fail.
     BeingRestored,
+    /// A reboot has stopped its containers, and no restart policy brings them back. A request can, once it is asleep.
+    Interrupted,
+}
+
+fn was_interrupted(tables: &Tables, service: &Service) -> bool {
+    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running).peekable();
+    wanted.peek().is_some() && wanted.all(|task| task.status.state.is_final() && task.status.interrupted)
 }
 
 fn is_being_restored(tables: &Tables, service: &Service) -> bool {
@@ -50,6 +57,8 @@ fn duty(tables: &Tables, service: &Service) -> Duty {
 
     if service.spec.is_asleep() && is_being_restored(tables, service) {
         Duty::BeingRestored
+    } else if !is_updating && !service.spec.is_asleep() && was_interrupted(tables, service) {
+        Duty::Interrupted
     } else if is_updating
         || tables.is_being_dumped(&service.spec.name)
         || dependent_tasks.any(|task| task.desired <= TaskState::Running && !task.status.state.is_final())
@@ -69,6 +78,7 @@ async fn set_asleep(leader: &Leader, service: &Service, is_asleep: bool, duty: D
     }
 
     let (what, cause) = match duty {
+        Duty::Interrupted => ("went to sleep", "a reboot has stopped it"),
         _ if is_asleep => ("went to sleep", "it has had no request for its idle time"),
         Duty::Needed => ("woke up", "an update, a backup or another service needs it"),
         _ => ("woke up", "a request has arrived"),
@@ -96,6 +106,7 @@ pub(crate) async fn run(leader: &Leader) {
             let last = activities.entry(service.id.clone()).or_insert(unchanged.unwrap_or(now));
             let is_asleep = match service.spec.is_asleep() {
                 _ if duty == Duty::Needed => false,
+                _ if duty == Duty::Interrupted => true,
                 true => load.open == 0 || duty == Duty::BeingRestored,
                 false => service.spec.sleep_after.is_some_and(|idle| last.at.elapsed() >= idle),
             };

@@ -1,6 +1,6 @@
 //! Services that reserve CPUs or GPUs on nodes that the queue keeps full.
 
-use crate::support::{shop::ShopLab, wait_until};
+use crate::support::{lab::TestLab, shop::ShopLab, wait_until};
 
 /// Returns a part of a node's CPUs.
 fn cpus(shop: &ShopLab, quarters: u32) -> f64 {
@@ -117,4 +117,72 @@ fn a_rollback_does_not_wait_for_a_replica_that_has_lost_its_room_to_a_job() {
     let pages = "for id in $(hoist ps -q -f name=shop-web); do hoist exec $id ls /site; done";
     assert!(wait_until(|| shop.shell("m1", pages).stdout == "health\n"));
     assert_eq!(running_jobs(&shop).len(), 1);
+}
+
+/// A replica in the queue that appends a line to its volume at each start.
+const QUEUED_YAML: &str = "
+services:
+  model:
+    image: busybox
+    init: true
+    command: sh -c 'echo started >>/data/starts; exec sleep 900'
+    gpus: [{count: 1}]
+    volumes: ['data:/data']
+    healthcheck: {test: 'true', interval: 1s}
+    x-hoist-queue: {}
+    x-hoist-backup: {to: offsite, mode: stop}
+    x-hoist-update: {undo_data: true}
+volumes: {data: {x-hoist-move: on-drain}}
+";
+
+/// Starts the queued replica on `m1`, and fills all other GPUs and the queue with jobs. Each node has two GPUs.
+fn queued_replica_among_jobs(workers: usize) -> ShopLab {
+    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": 2 } } });
+    let shop = ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", &workers.to_string()]));
+    let set_workers = |availability: &str| {
+        (1..=workers)
+            .for_each(|number| _ = shop.m1(&format!("node update --availability {availability} w{number}")).ok());
+    };
+    shop.m1("backup target add offsite $PWD/offsite").ok();
+
+    set_workers("pause");
+    shop.up(QUEUED_YAML).ok();
+    shop.m1("up -d --wait").ok();
+    set_workers("active");
+
+    shop.m1("job submit --array 1-12 --gpus 1 --cpus 0.1 --grace 1s busybox sleep 900").ok();
+    assert!(wait_until(|| running_jobs(&shop).len() == 2 + 2 * workers));
+    shop
+}
+
+#[test]
+fn a_queued_replica_keeps_its_gpu_while_its_data_is_copied() {
+    let shop = queued_replica_among_jobs(0);
+    let jobs = running_jobs(&shop);
+
+    for script in [
+        "hoist backup run shop",
+        "hoist backup restore shop_model --restart",
+        "hoist import -c 'ENV RELEASE=2' root.tar busybox; hoist up -d --wait",
+    ] {
+        shop.shell("m1", script).ok();
+
+        assert_eq!(shop.node_of("shop_model"), "m1", "{script}");
+        assert_eq!(running_jobs(&shop), jobs, "{script}");
+    }
+}
+
+#[test]
+fn a_queued_replica_moves_only_when_the_target_has_a_gpu_for_it() {
+    let shop = queued_replica_among_jobs(1);
+    assert!(shop.m1("volume move shop_data w1").fails(1).contains("could not start there"));
+
+    shop.m1("node update --availability drain m1").ok();
+    assert_eq!(shop.node_of("shop_model"), "m1");
+    for job in running_jobs(&shop).iter().filter(|job| job.contains('_')) {
+        shop.m1(&format!("job cancel {job}")).ok();
+    }
+
+    assert!(wait_until(|| shop.nodes_of("shop_model") == ["w1"]), "{}", shop.m1("queue").stdout);
+    assert!(wait_until(|| shop.m1("compose exec -T model cat /data/starts").stdout == "started\nstarted\n"));
 }

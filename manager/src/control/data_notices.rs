@@ -10,7 +10,7 @@ use hoist_proto::{
     id::{ServiceId, TaskId},
     spec::{
         ClaimScope, ClusterClaim, DataKind, Mount, MountKind, Service, ServiceLifecycle, ServiceMode, ServiceSpec,
-        TaskState, UpdateOrder, VolumePolicy, WrittenData,
+        TaskSpec, TaskState, UpdateOrder, VolumePolicy, WrittenData,
     },
 };
 use hoist_store::Tables;
@@ -49,12 +49,23 @@ fn changed_mounts(tables: &Tables, service: &Service) -> Vec<String> {
     for record in claims::of_service(tables, name) {
         let successor = tasks::new_task(service, record.claim.owner.slot, None, TaskId::random());
         for data in record.claim.data.iter().filter(|data| scope.covers(data)) {
-            if let Some(change) = claims::mount_change(tables, &successor, data) {
+            let dropped = || is_no_longer_declared(tables, service, data).then_some(MountChange::Removed);
+            if let Some(change) = claims::mount_change(tables, &successor, data).or_else(dropped) {
                 by_target.entry(&data.target).or_insert_with(|| describe_change(name, data, change));
             }
         }
     }
     by_target.into_values().collect()
+}
+
+/// Whether the file had a mount for an anonymous volume, and has none now. One that it never had comes from the image.
+fn is_no_longer_declared(tables: &Tables, service: &Service, data: &WrittenData) -> bool {
+    let is_declared = |task: &TaskSpec| task.container.mounts.iter().any(|mount| data.is_at(&mount.target));
+    let mut present = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+
+    data.kind == DataKind::AnonymousVolume
+        && !is_declared(&service.spec.task)
+        && present.any(|task| is_declared(&task.spec))
 }
 
 fn describe_change(service: &str, data: &WrittenData, change: MountChange<'_>) -> String {

@@ -16,6 +16,7 @@ use hoist_store::{Tables, Tx};
 
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
+    jobs::replicas,
     placement::{awaited, checkpoints, inventory, moves},
     protocol_version,
     tasks::{new_task, node_name},
@@ -61,6 +62,10 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
             let (spec, task) = (&service.spec, new_task(service, 1, None, TaskId::random()));
             if let Some(why) = why_cannot_follow(spec, &task, from, to) {
                 return Err(format!("service {} mounts it, and cannot follow it to that node: {why}", spec.name));
+            }
+
+            if !replicas::is_in_partition(tables, &task, to) {
+                return Err(format!("service {} mounts it, and that node is not in its partition", spec.name));
             }
 
             let mut users = tables.tasks_of(&service.id).filter(|task| task.node.as_ref() == Some(&from.id));

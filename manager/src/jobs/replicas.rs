@@ -6,14 +6,14 @@ use hoist_proto::{
     id::{JobId, NodeId},
     protocol::Protocol,
     spec::{
-        ContainerSpec, Job, JobResources, JobSpec, JobStatus, RecordMeta, ReplicaSlot, ServiceSpec, Task, TaskSpec,
-        TaskState,
+        ContainerSpec, Job, JobResources, JobSpec, JobStatus, Node, RecordMeta, ReplicaSlot, ServiceSpec, Task,
+        TaskSpec, TaskState,
     },
 };
 use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
+use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers, view::members};
 use crate::{
     placement::{AffinityResolver, NodeAffinity, why_predecessor_stays},
     protocol_version,
@@ -130,6 +130,31 @@ pub(crate) fn waiting_task<'a>(tables: &'a Tables, replica: &'a ReplicaSlot) -> 
     tasks_of(tables, replica).find(|task| {
         awaits_queue(task) && task.status.state == TaskState::Pending && task.desired <= TaskState::Running
     })
+}
+
+/// Returns whether a task waits for something that Hoist itself is doing with its data.
+pub(crate) fn is_held_back(tables: &Tables, task: &Task) -> bool {
+    matches!(AffinityResolver::default().find(tables, task), NodeAffinity::Waits(_))
+}
+
+/// Returns whether a node is in the partition of a task, if that is subject to the queue.
+pub(crate) fn is_in_partition(tables: &Tables, task: &Task, node: &Arc<Node>) -> bool {
+    let Some(settings) = &task.spec.queue else { return true };
+    let partition = tables.queue().and_then(|queue| queue.spec.partition(settings.partition.as_deref()));
+    partition.is_none_or(|partition| members(std::slice::from_ref(node), &partition.constraints)[0])
+}
+
+/// Returns a task with a place on the node to which its data has gone from `former`, if that has room now. A move has kept
+/// the room free, so the replica need not wait for its turn again.
+pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId) -> Option<Task> {
+    let NodeAffinity::Data { nodes, .. } = AffinityResolver::default().find(tables, task) else { return None };
+    let candidates = candidate_nodes(tables, task).ok().filter(|_| !nodes.contains(former))?;
+    let mut nodes = candidates.iter().filter_map(|id| tables.nodes().get(id));
+    let node = nodes.find(|node| is_in_partition(tables, task, node))?;
+
+    let moved = Task { node: Some(node.id.clone()), ..task.clone() };
+    let placed = SchedulerSnapshot::of(tables).place(&moved).ok()?;
+    Some(Task { devices: placed.devices, ..moved })
 }
 
 /// Returns the nodes on which the scheduler would place a task if they had room for it. The queue does not know about

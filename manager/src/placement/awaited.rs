@@ -13,8 +13,8 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     label,
     spec::{
-        Availability, ClaimOwner, MovePhase, NodeState, Resources, Service, ServiceLifecycle, ServiceMode, ServiceSpec,
-        Task, TaskState, UpdateState, VolumeMove,
+        Availability, ClaimOwner, JobState, MovePhase, NodeState, Resources, Service, ServiceLifecycle, ServiceMode,
+        ServiceSpec, Task, TaskState, UpdateState, VolumeMove,
     },
 };
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
@@ -68,7 +68,11 @@ fn following(tables: &Tables, moving: &VolumeMove) -> Vec<Task> {
     let slots: BTreeSet<&ClaimOwner> = owners.collect();
 
     let stand_in = |owner: &ClaimOwner| {
-        let service = tables.services().named(&owner.service_name).filter(|service| keeps_reservations(service))?;
+        let service = tables.services().named(&owner.service_name)?;
+        if !keeps_reservations(service) && !has_turn_in_queue(tables, service, owner.slot) {
+            return None;
+        }
+
         let is_wanted = matches!(service.spec.mode, ServiceMode::Replicated { replicas } if service.spec.has_slot(owner.slot, replicas));
 
         is_wanted.then(|| new_task(service, owner.slot, Some(moving.to.clone()), TaskId::random()))
@@ -173,6 +177,11 @@ fn seeking_room(tables: &Tables) -> Vec<(&Task, NodeAffinity)> {
                 seeking.push((task, NodeAffinity::Anywhere));
             }
         }
+    }
+
+    let queued = tables.queued_services().flat_map(|service| tables.tasks_of(&service.id));
+    for task in queued.filter(|task| awaits_target(tables, task)) {
+        seeking.push((task, NodeAffinity::Anywhere));
     }
     seeking
 }
@@ -300,6 +309,13 @@ fn without_data(tables: &Tables) -> Vec<(&Service, Vec<u32>)> {
 /// A service that is stopped or asleep gives its resources up.
 fn keeps_reservations(service: &Service) -> bool {
     service.spec.lifecycle == ServiceLifecycle::Running && reserves(&service.spec)
+}
+
+/// Whether the queue has given a replica a node. It keeps the resources there, but knows nothing of a move's target.
+fn has_turn_in_queue(tables: &Tables, service: &Service, slot: u32) -> bool {
+    let running = tables.open_replica_jobs().filter(|job| job.status.state == JobState::Running);
+    let mut replicas = running.filter_map(|job| job.spec.replica.as_ref());
+    replicas.any(|replica| replica.service == service.id && replica.slot == slot)
 }
 
 /// The queue keeps the resources of its own jobs and services.

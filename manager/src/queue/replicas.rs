@@ -9,7 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use hoist_proto::{
     id::NodeId,
     spec::{
-        AssignedDevice, Job, JobState, ReplicaAllocation, ReplicaSlot, ServiceLifecycle, ServiceMode, Task, TaskState,
+        AssignedDevice, Job, JobState, NodeState, ReplicaAllocation, ReplicaSlot, ServiceLifecycle, ServiceMode, Task,
+        TaskState,
     },
 };
 use hoist_scheduler::faulty_device;
@@ -96,20 +97,29 @@ fn settle_running(
     let Some(task) = replicas::waiting_task(tx, replica).cloned() else {
         return Ok(!is_leaving && expects_task(tx, replica));
     };
-    let placed = Task { node: Some(node.clone()), devices: allocation.devices.clone(), ..Task::clone(&task) };
-    let is_usable = !is_leaving
-        && replicas::is_for(tx, job, &task)
-        && replicas::candidate_nodes(tx, &task).is_ok_and(|nodes| nodes.contains(node))
-        && tx.nodes().get(node).is_some_and(|node| faulty_device(&placed, node).is_none());
-    if is_usable {
-        let used = uses.total_usage(&allocation.task);
-        tx.modify::<Job>(&job.id, |job| {
-            job.status.used.add(&used);
-            job.status.allocation.iter_mut().for_each(|allocation| allocation.task = task.id.clone());
-        })?;
-        tx.put(placed)?;
+    if is_leaving || !replicas::is_for(tx, job, &task) {
+        return Ok(false);
     }
-    Ok(is_usable)
+    // A backup, a restore, a move or `undo_data` has stopped the replica, and is going to let it start again.
+    if replicas::is_held_back(tx, &task) {
+        return Ok(tx.nodes().get(node).is_some_and(|node| node.status.state != NodeState::Down));
+    }
+
+    let in_place = Task { node: Some(node.clone()), devices: allocation.devices.clone(), ..Task::clone(&task) };
+    let is_usable = replicas::candidate_nodes(tx, &task).is_ok_and(|nodes| nodes.contains(node))
+        && tx.nodes().get(node).is_some_and(|node| faulty_device(&in_place, node).is_none());
+    let placed = if is_usable { Some(in_place) } else { replicas::beside_moved_data(tx, &task, node) };
+    let Some(placed) = placed else { return Ok(false) };
+
+    let used = uses.total_usage(&allocation.task);
+    tx.modify::<Job>(&job.id, |job| {
+        job.status.used.add(&used);
+        job.status.nodes = placed.node.iter().cloned().collect();
+        job.status.allocation =
+            Some(Box::new(ReplicaAllocation { devices: placed.devices.clone(), task: placed.id.clone() }));
+    })?;
+    tx.put(placed)?;
+    Ok(true)
 }
 
 /// Whether the orchestrator is about to give the replica another task.

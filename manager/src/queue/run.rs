@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterVolume, Job, JobLabel, JobState, Node, Queue, Service, Task},
+    spec::{Automation, BackupJob, ClusterVolume, Job, JobLabel, JobState, Node, Queue, Service, Task},
 };
 use hoist_queue::QueuePlan;
 use hoist_store::{Commit, RecordEvent, Store, StoreError, Tables, Tx, WatchWakeup};
@@ -93,6 +93,7 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                     }) || event.of::<Node>().is_some()
                         || event.of::<ClusterVolume>().is_some()
                         || event.of::<hoist_proto::spec::Access>().is_some()
+                        || may_release_data(event)
                         || event.of::<Service>().is_some_and(|(before, after)| match (before, after) {
                             // It may no longer keep resources for its next tasks, or for a rollback.
                             (Some(before), Some(after)) => {
@@ -107,6 +108,16 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                         })
                 })
         })
+}
+
+/// Whether a backup, a restore, a move or `undo_data` has taken a step, after which a replica may start again.
+fn may_release_data(event: &RecordEvent) -> bool {
+    if let Some((before, after)) = event.of::<BackupJob>() {
+        return before.map(|job| job.phase) != after.map(|job| job.phase);
+    }
+
+    let Some((Some(before), Some(after))) = event.of::<Automation>() else { return false };
+    (&before.moves, &before.checkpoints) != (&after.moves, &after.checkpoints)
 }
 
 fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bool {

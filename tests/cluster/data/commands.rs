@@ -446,6 +446,7 @@ fn up_warns_once_of_a_mount_that_takes_written_data_from_its_path() {
         ("'data:/named', ", "", "at /named, because volume shop_data is no longer mounted"),
         ("./data:", "./dta:", "/dta is now mounted there instead of directory"),
         ("/anonymous, ", "'dta:/anonymous', ", "shop_dta is now mounted there instead of anonymous volume"),
+        ("/anonymous, ", "/anonymuos, ", "at /anonymous, because anonymous volume"),
     ] {
         let found = warnings("up -d --dry-run", &COUNTING_YAML.replace(right, wrong));
         assert!(found.contains(cause) && found.lines().count() == 1, "{wrong}: {found}");
@@ -473,4 +474,56 @@ fn a_restore_on_a_node_where_the_service_cannot_start_warns() {
     let messages = shop.m1("backup restore shop_data --node m1 2>&1").ok();
 
     assert!(messages.contains("restored on node m1, but service shop_db could not start there"), "{messages}");
+}
+
+/// A web server that sleeps, with one line in its anonymous volume for each start.
+const SLEEPING_YAML: &str = "
+services:
+  web:
+    image: busybox
+    init: true
+    command: sh -c 'echo started >>/site/starts; sync /site/starts; exec httpd -f -h /site'
+    volumes: [/site]
+    x-hoist-route: shop.test:80
+    x-hoist-scale: {idle: 1s}
+";
+
+const GET_STARTS: &str = "curl -sf -m 50 --noproxy '*' -H Host:shop.test http://10.213.0.1/starts";
+
+#[test]
+fn a_sleeping_service_keeps_its_data_when_its_container_is_removed() {
+    let shop = one_machine(&serde_json::json!({}));
+    shop.up(SLEEPING_YAML).ok();
+    shop.wait_for("m1", "ps -a --format {{.State}}", "exited");
+
+    shop.shell("m1", "hoist rm shop-web-1; hoist system prune -f --volumes").ok();
+
+    assert_eq!(shop.shell("m1", GET_STARTS).ok(), "started\nstarted\n");
+}
+
+#[test]
+fn a_request_wakes_a_service_that_a_power_cut_has_stopped() {
+    let shop = one_machine(&serde_json::json!({}));
+    shop.up(&SLEEPING_YAML.replace("idle: 1s", "idle: 1h")).ok();
+    shop.shell("m1", GET_STARTS).ok();
+
+    shop.lab(&["kill", "m1"]).ok();
+    shop.lab(&["start", "m1"]).ok();
+
+    shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
+    assert_eq!(shop.shell("m1", GET_STARTS).ok(), "started\nstarted\n");
+}
+
+#[test]
+fn a_prune_keeps_the_anonymous_volume_of_a_mistyped_mount() {
+    let shop = one_machine(&serde_json::json!({}));
+    let file = SLEEPING_YAML.replace("idle: 1s", "idle: 1h");
+    shop.up(&file).ok();
+    shop.shell("m1", GET_STARTS).ok();
+
+    shop.up(&file.replace("/site", "/stie")).ok();
+    shop.m1("volume prune -f").ok();
+    shop.up(&file).ok();
+
+    assert_eq!(shop.shell("m1", GET_STARTS).ok(), "started\nstarted\n");
 }

@@ -66,14 +66,11 @@ impl VolumeStore {
 
     /// Returns the name of a service whose claim protects a volume.
     ///
-    /// A prune also keeps the named volumes that the service had before, as after a typing error: a rollback returns to them.
+    /// A prune also keeps the volumes that the service had before, as after a typing error: a rollback returns to them.
     fn holder_of(&self, name: &str, cause: DeletionCause, holders: &ClaimHolders) -> Option<String> {
         self.inner.ledger.with_source(name).into_iter().find_map(|entry| {
             let claim = &entry.claim;
-            let earlier = claim
-                .earlier
-                .iter()
-                .filter(|data| cause == DeletionCause::Prune && data.kind == hoist_proto::spec::DataKind::Volume);
+            let earlier = claim.earlier.iter().filter(|data| cause == DeletionCause::Prune && data.kind.is_volume());
             let is_held =
                 claim.data.iter().chain(earlier).any(|data| data.source == name && holders.holds(claim, data));
             is_held.then(|| claim.owner.service_name.clone())

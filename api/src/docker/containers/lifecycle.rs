@@ -143,6 +143,12 @@ async fn note_removed_container(state: &ApiState, claimant: Claim) {
         return;
     }
 
+    // Its container looks like any that has exited, but nobody has stopped the service.
+    let service = state.control().ok().and_then(|control| control.service(&claimant.owner.service_name).ok());
+    if service.is_some_and(|service| service.spec.is_asleep()) {
+        return;
+    }
+
     let volumes = state.engine.volumes().clone();
     blocking(move || volumes.end_claims("a user has removed its container", |claim, _| claim.owner == claimant.owner))
         .await;
