@@ -40,11 +40,6 @@ enum Duty {
     Interrupted,
 }
 
-fn was_interrupted(tables: &Tables, service: &Service) -> bool {
-    let mut wanted = tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running).peekable();
-    wanted.peek().is_some() && wanted.all(|task| task.status.state.is_final() && task.status.interrupted)
-}
-
 fn is_being_restored(tables: &Tables, service: &Service) -> bool {
     let mut parts = tables.open_backup_jobs().flat_map(|job| job.restored_parts());
     parts.any(|restored| restored.is_in_place && restored.snapshot.note.part.belongs_to(&service.spec.name))
@@ -57,7 +52,7 @@ fn duty(tables: &Tables, service: &Service) -> Duty {
 
     if service.spec.is_asleep() && is_being_restored(tables, service) {
         Duty::BeingRestored
-    } else if !is_updating && !service.spec.is_asleep() && was_interrupted(tables, service) {
+    } else if !is_updating && !service.spec.is_asleep() && tables.was_interrupted(&service.id) {
         Duty::Interrupted
     } else if is_updating
         || tables.is_being_dumped(&service.spec.name)

@@ -14,7 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     claims,
-    placement::{AffinityResolver, NodeAffinity, awaited, checkpoints, data, volumes, why_predecessor_stays},
+    placement::{
+        AffinityResolver, NodeAffinity, awaited, checkpoints, data, place_with_data, volumes, why_predecessor_stays,
+    },
     sweep::SweepTimer,
     tasks::{
         PredecessorState, awaits_queue, depends_on, dismiss_predecessor, is_lost, node_with_unknown_twin, predecessor,
@@ -223,6 +225,10 @@ fn place(
     let lenders = lenders(tx, task, &affinity);
 
     let placed = match affinity {
+        // The queue has chosen the node.
+        NodeAffinity::Anywhere if let Some(node) = task.node.as_ref().filter(|_| task.spec.queue.is_some()) => {
+            place_with_data(tx, snapshot, task, node).map_err(|why| why.to_string())
+        }
         NodeAffinity::Anywhere => place_anywhere(snapshot, task),
         NodeAffinity::Rather(nodes) => {
             let there = nodes
@@ -235,12 +241,7 @@ fn place(
             let mut refused = None;
             let mut there = None;
             for node in nodes {
-                let placed = if has_run_on(tx, task, &node) {
-                    snapshot.place_again(task, &node)
-                } else {
-                    on(snapshot, node.clone())
-                };
-                match placed {
+                match place_with_data(tx, snapshot, task, &node) {
                     Ok(placed) => {
                         there = Some(placed);
                         break;
@@ -305,17 +306,6 @@ fn lenders(tables: &Tables, step: &Task, affinity: &NodeAffinity) -> Vec<Arc<Tas
         is_placed && task.desired <= TaskState::Running && task.node.as_ref().is_some_and(|node| affinity.allows(node))
     };
     tables.tasks_of(&service.id).filter(lends).cloned().collect()
-}
-
-/// Returns whether the task's slot has run on a node with the same definition. A backup or its sleep stops such a task, and
-/// it must be able to return to its data even if the node takes no new tasks.
-fn has_run_on(tables: &Tables, task: &Task, node: &NodeId) -> bool {
-    tables.tasks_of(&task.service).any(|earlier| {
-        earlier.slot == task.slot
-            && earlier.spec_hash == task.spec_hash
-            && earlier.node.as_ref() == Some(node)
-            && earlier.status.container_id.is_some()
-    })
 }
 
 /// Lets a task wait for a temporary condition, which is not a failure.

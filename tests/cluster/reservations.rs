@@ -77,11 +77,14 @@ fn a_volume_leaves_a_drained_node_when_jobs_have_ended_one_by_one() {
     let shop = ShopLab::new(1, 1);
     let file = web("health", cpus(&shop, 4)).replace("init: true", "init: true\n    volumes: ['data:/data']");
     shop.m1("node update --availability pause m1").ok();
-    shop.up(&format!("{file}volumes: {{data: {{x-hoist-move: on-drain}}}}")).ok();
+    shop.up(&format!("{file}volumes: {{data: {{x-hoist-move: on-drain, x-hoist-backup: {{to: disk, mode: stop}}}}}}"))
+        .ok();
     shop.m1("node update --availability active m1").ok();
     fill_queue(&shop, 4);
 
     shop.m1("node update --availability drain w1").ok();
+    shop.shell("m1", "hoist backup target add disk $PWD/backups; hoist backup run shop_data").ok();
+    assert_eq!(shop.node_of("shop_web"), "w1", "a backup does not end the wait");
     end_jobs_one_by_one(&shop);
 
     assert!(wait_until(|| shop.nodes_of("shop_web") == ["m1"]));
@@ -150,7 +153,7 @@ fn queued_replica_among_jobs(workers: usize) -> ShopLab {
     shop.m1("up -d --wait").ok();
     set_workers("active");
 
-    shop.m1("job submit --array 1-12 --gpus 1 --cpus 0.1 --grace 1s busybox sleep 900").ok();
+    shop.m1("job submit --array 1-30 --gpus 1 --cpus 0.1 --grace 1s busybox sleep 900").ok();
     assert!(wait_until(|| running_jobs(&shop).len() == 2 + 2 * workers));
     shop
 }
@@ -174,15 +177,25 @@ fn a_queued_replica_keeps_its_gpu_while_its_data_is_copied() {
 
 #[test]
 fn a_queued_replica_moves_only_when_the_target_has_a_gpu_for_it() {
-    let shop = queued_replica_among_jobs(1);
+    let shop = queued_replica_among_jobs(2);
+    shop.write("queue.yaml", "partitions: [{name: main, constraints: [node.hostname != w2]}]");
+    shop.m1("queue rules queue.yaml").ok();
+    let cancel_jobs = || {
+        for job in running_jobs(&shop).iter().filter(|job| job.contains('_')) {
+            shop.m1(&format!("job cancel {job}")).ok();
+        }
+    };
+    cancel_jobs();
+    assert!(wait_until(|| running_jobs(&shop).len() == 4));
     assert!(shop.m1("volume move shop_data w1").fails(1).contains("could not start there"));
+    assert!(shop.m1("volume move shop_data w2").fails(1).contains("not in its partition"));
 
-    shop.m1("node update --availability drain m1").ok();
-    assert_eq!(shop.node_of("shop_model"), "m1");
-    for job in running_jobs(&shop).iter().filter(|job| job.contains('_')) {
-        shop.m1(&format!("job cancel {job}")).ok();
+    for availability in ["pause", "drain"] {
+        shop.shell("m1", &format!("hoist node update --availability {availability} m1; hoist backup run shop")).ok();
+        assert_eq!(shop.node_of("shop_model"), "m1", "{availability}");
     }
+    cancel_jobs();
 
     assert!(wait_until(|| shop.nodes_of("shop_model") == ["w1"]), "{}", shop.m1("queue").stdout);
-    assert!(wait_until(|| shop.m1("compose exec -T model cat /data/starts").stdout == "started\nstarted\n"));
+    assert!(wait_until(|| shop.m1("compose exec -T model cat /data/starts").stdout == "started\n".repeat(4)));
 }

@@ -8,7 +8,7 @@ use hoist_proto::{
     unit,
 };
 
-use crate::{NodeState, TaskRequirements, device};
+use crate::{NodeState, ReturnTo, TaskRequirements, device};
 
 /// One condition.
 pub(crate) struct NodeFilter {
@@ -49,7 +49,9 @@ pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
         kind: NodeFilterKind::Presence,
     },
     NodeFilter {
-        suits: |_, state, _| state.node.spec.availability != Availability::Drain,
+        suits: |needs, state, _| {
+            needs.returning == Some(ReturnTo::PausedOrDrained) || state.node.spec.availability != Availability::Drain
+        },
         explain: |n, _| format!("{n} {} drained", is_or_are(n)),
         kind: NodeFilterKind::Fitness,
     },
@@ -59,7 +61,7 @@ pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
         kind: NodeFilterKind::Fitness,
     },
     NodeFilter {
-        suits: |needs, state, _| needs.is_returning || state.node.spec.availability != Availability::Pause,
+        suits: |needs, state, _| needs.returning.is_some() || state.node.spec.availability != Availability::Pause,
         explain: |n, _| format!("{n} {} paused", is_or_are(n)),
         kind: NodeFilterKind::Fitness,
     },

@@ -22,7 +22,7 @@ mod snapshot;
 pub use device::{faulty_device, holds_devices, why_devices_unsatisfiable};
 
 pub use filter::NoSuitableNode;
-pub use needs::TaskRequirements;
+pub use needs::{ReturnTo, TaskRequirements};
 pub use snapshot::{NodeState, SchedulerSnapshot, TaskPlacement, fits};
 
 #[cfg(test)]

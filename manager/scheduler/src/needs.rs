@@ -2,6 +2,13 @@
 
 use hoist_proto::spec::{Constraint, DeviceRequest, PlacementStrategy, Protocol, PublishMode, Task};
 
+/// The nodes on which a task may take the place of its predecessor, although they take no new tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ReturnTo {
+    Paused,
+    PausedOrDrained,
+}
+
 /// A task's requirements for its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct TaskRequirements {
@@ -18,8 +25,8 @@ pub struct TaskRequirements {
     pub(crate) of_job: bool,
     /// Whether its node has to check what the access rules allow.
     pub(crate) is_fenced: bool,
-    /// Whether it takes the place of a task on the same node, which a pause does not forbid.
-    pub(crate) is_returning: bool,
+    /// Which nodes it may use that take no new tasks. `None` for a task that is new to its node.
+    pub(crate) returning: Option<ReturnTo>,
     pub(crate) ports: Vec<(Protocol, u16)>,
     /// 0 means no limit.
     pub(crate) most_per_node: u32,
@@ -41,7 +48,7 @@ impl TaskRequirements {
             devices: container.resources.all_requests(),
             of_job: container.labels.contains_key(hoist_proto::label::JOB),
             is_fenced: container.fence.is_some(),
-            is_returning: false,
+            returning: None,
             ports: host_ports(task).collect(),
             most_per_node: placement.max_replicas_per_node.unwrap_or(0),
             spread: placement.spread.clone(),

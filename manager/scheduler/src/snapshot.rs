@@ -10,7 +10,7 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use crate::{
-    TaskRequirements, device,
+    ReturnTo, TaskRequirements, device,
     device::holds_devices,
     filter::{NODE_FILTERS, NoSuitableNode, NodeFilterKind, first_failed},
     group::{EligibleNodes, PlacementGroup},
@@ -298,9 +298,9 @@ impl SchedulerSnapshot {
         Ok(placed)
     }
 
-    /// Like [`Self::place`], on the node where the task's predecessor ran. That node may be paused.
-    pub fn place_again(&mut self, task: &Task, node: &NodeId) -> Result<TaskPlacement, NoSuitableNode> {
-        let needs = TaskRequirements { is_returning: true, ..TaskRequirements::of(task) };
+    /// Like [`Self::place`], on the node where the task's predecessor ran.
+    pub fn place_again(&mut self, task: &Task, node: &NodeId, to: ReturnTo) -> Result<TaskPlacement, NoSuitableNode> {
+        let needs = TaskRequirements { returning: Some(to), ..TaskRequirements::of(task) };
         self.place_on(task, &needs, node)
     }
 

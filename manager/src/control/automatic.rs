@@ -7,7 +7,7 @@ use hoist_proto::{
     spec::{Job, Node, RevisionCause, SeenImageState, Service, ServiceMode, TaskImage, UpdateState, UpdateStatus},
 };
 
-use super::{ControlApi, ControlError, limits, notifications::change_automation};
+use super::{ControlApi, ControlError, limits, notifications::change_automation, operations::resume_dependencies};
 use crate::{
     hash::spec_hash,
     jobs, revisions,
@@ -81,9 +81,12 @@ impl ControlApi {
         let update = self.inner.store.update(|tx| {
             let is_due =
                 |there: &&Arc<Service>| there.spec.sleep_after.is_some() && there.spec.is_asleep() != is_asleep;
-            let Some(there) = tx.services().get(id).filter(is_due) else { return Ok(()) };
+            let Some(there) = tx.services().get(id).filter(is_due).cloned() else { return Ok(()) };
             if is_asleep && tx.is_being_dumped(&there.spec.name) {
                 return Ok(());
+            }
+            if !is_asleep {
+                resume_dependencies(tx, there)?;
             }
 
             let change = |service: &mut Service| {

@@ -72,14 +72,36 @@ fn describe_change(service: &str, data: &WrittenData, change: MountChange<'_>) -
     let target = &data.target;
     let earlier = format!("{} {}", data.kind, data.short_source());
 
+    // An anonymous mount goes on with the volume that is at its path, so it would keep the new one.
+    let is_displaced = data.kind == DataKind::AnonymousVolume && matches!(change, MountChange::Replaced { .. });
+    let remedy = if is_displaced { "run \"hoist compose rollback\"" } else { "change the mount back" };
+
     let cause = match change {
         MountChange::Moved { target } => format!("{earlier} is now mounted at {target}"),
         MountChange::Replaced { source } => format!("{source} is now mounted there instead of {earlier}"),
         MountChange::Removed => format!("{earlier} is no longer mounted"),
     };
-    format!(
-        "service {service} may not find its data at {target}, because {cause}; if that is a mistake, change the mount back"
-    )
+    format!("service {service} may not find its data at {target}, because {cause}; if that is a mistake, {remedy}")
+}
+
+/// Names the volumes that an earlier image has declared, and the present one does not. Only the new container shows that.
+fn dropped_by_image(service: &Service, record: &ClusterClaim) -> Vec<String> {
+    let definitions = || service.previous.as_deref().into_iter().chain([&service.spec]);
+    let is_dropped = |data: &&WrittenData| {
+        let mut mounts = definitions().flat_map(|spec| &spec.task.container.mounts);
+        data.kind == DataKind::AnonymousVolume && !mounts.any(|mount| data.is_at(&mount.target))
+    };
+
+    let notice = |data: &WrittenData| {
+        format!(
+            "service {} may not find its data at {}, because its image has no VOLUME there any more; anonymous volume {} \
+             is kept, and \"hoist compose rollback\" returns to it",
+            service.spec.name,
+            data.target,
+            data.short_source()
+        )
+    };
+    record.claim.earlier.iter().filter(is_dropped).map(notice).collect()
 }
 
 fn stops_first(tables: &Tables, service: &Service) -> Option<String> {
@@ -134,6 +156,7 @@ pub(super) fn of_claims(tables: &Tables, services: &[ServiceId]) -> BTreeSet<Str
         for record in claims::of_service(tables, &spec.name) {
             let kept: Vec<&WrittenData> = record.claim.data.iter().filter(|data| scope.covers(data)).collect();
             notices.extend(tie(tables, record, &kept));
+            notices.extend(dropped_by_image(service, record));
             notices.extend(hidden_from_volume(spec, record));
             notices.extend(not_undone(spec, &kept));
             notices.extend(backups::gap_in_policies(tables, record));

@@ -16,8 +16,7 @@ use hoist_store::{Tables, Tx};
 
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
-    jobs::replicas,
-    placement::{awaited, checkpoints, inventory, moves},
+    placement::{awaited, checkpoints, inventory, moves, partitions},
     protocol_version,
     tasks::{new_task, node_name},
 };
@@ -64,7 +63,7 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
                 return Err(format!("service {} mounts it, and cannot follow it to that node: {why}", spec.name));
             }
 
-            if !replicas::is_in_partition(tables, &task, to) {
+            if !partitions::is_in_partition(tables, &task, to) {
                 return Err(format!("service {} mounts it, and that node is not in its partition", spec.name));
             }
 

@@ -12,8 +12,9 @@ use hoist_proto::{
     },
 };
 
-use super::{CONSTRAINT_ALTERNATIVE, JOB, site};
+use super::{JOB, site};
 use crate::hash;
+use crate::placement::partitions::CONSTRAINT_ALTERNATIVE;
 
 /// Variables with which the runtimes of GPU vendors give devices to a container. Only the queue may do that. NVIDIA's
 /// takes a missing variable for a request in some images.

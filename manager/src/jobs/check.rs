@@ -9,12 +9,8 @@ use hoist_proto::{
 use hoist_queue::UnsatisfiableRequest;
 use hoist_store::{Tables, Tx};
 
-use super::{
-    JobRequestError, QueuePassView, is_admin,
-    machines::gpus_on,
-    owners, sessions, site,
-    view::{CONSTRAINT_ALTERNATIVE, members},
-};
+use super::{JobRequestError, QueuePassView, is_admin, machines::gpus_on, owners, sessions, site};
+use crate::placement::partitions::{CONSTRAINT_ALTERNATIVE, members};
 use crate::protocol_version;
 
 /// Fills in the partition's defaults and refuses invalid requests.

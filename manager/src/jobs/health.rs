@@ -12,7 +12,8 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{site, view::members};
+use super::site;
+use crate::placement::partitions::members;
 
 const DEFAULT_SCRIPT_TIMEOUT_SECONDS: u32 = 60;
 /// Every task's record has a copy of the commands.

@@ -9,7 +9,7 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::view::members;
+use crate::placement::partitions::members;
 
 /// Returns the nodes that meet a job's constraints, those whose jobs end soonest first.
 pub(crate) fn likely_nodes(tables: &Tables, job: &Job) -> Vec<Node> {

@@ -69,6 +69,6 @@ pub use limits::MAX_TASKS_PER_JOB;
 pub(crate) use refusal::JobRequestError;
 pub(crate) use rules::{check_rules, check_rules_are_supported};
 pub(crate) use submit::{accept, can_see, is_admin, owner, queue, submit};
-pub(crate) use view::{CONSTRAINT_ALTERNATIVE, QueuePassView};
+pub(crate) use view::QueuePassView;
 
 pub(crate) use likely_nodes::likely_nodes;

@@ -6,16 +6,16 @@ use hoist_proto::{
     id::{JobId, NodeId},
     protocol::Protocol,
     spec::{
-        ContainerSpec, Job, JobResources, JobSpec, JobStatus, Node, RecordMeta, ReplicaSlot, ServiceSpec, Task,
-        TaskSpec, TaskState,
+        ContainerSpec, Job, JobResources, JobSpec, JobStatus, RecordMeta, ReplicaSlot, ServiceSpec, Task, TaskSpec,
+        TaskState,
     },
 };
 use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers, view::members};
+use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
 use crate::{
-    placement::{AffinityResolver, NodeAffinity, why_predecessor_stays},
+    placement::{AffinityResolver, NodeAffinity, partitions::is_in_partition, place_with_data, why_predecessor_stays},
     protocol_version,
     tasks::{PredecessorState, awaits_queue, predecessor},
 };
@@ -137,13 +137,6 @@ pub(crate) fn is_held_back(tables: &Tables, task: &Task) -> bool {
     matches!(AffinityResolver::default().find(tables, task), NodeAffinity::Waits(_))
 }
 
-/// Returns whether a node is in the partition of a task, if that is subject to the queue.
-pub(crate) fn is_in_partition(tables: &Tables, task: &Task, node: &Arc<Node>) -> bool {
-    let Some(settings) = &task.spec.queue else { return true };
-    let partition = tables.queue().and_then(|queue| queue.spec.partition(settings.partition.as_deref()));
-    partition.is_none_or(|partition| members(std::slice::from_ref(node), &partition.constraints)[0])
-}
-
 /// Returns a task with a place on the node to which its data has gone from `former`, if that has room now. A move has kept
 /// the room free, so the replica need not wait for its turn again.
 pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId) -> Option<Task> {
@@ -169,7 +162,9 @@ pub(crate) fn candidate_nodes(tables: &Tables, task: &Task) -> Result<BTreeSet<N
     if let Some(why) = why_predecessor_stays(tables, task) {
         return Err(why);
     }
-    let bound_to = match AffinityResolver::default().find(tables, task) {
+    let affinity = AffinityResolver::default().find(tables, task);
+    let has_data = matches!(affinity, NodeAffinity::Data { .. });
+    let bound_to = match affinity {
         NodeAffinity::Anywhere | NodeAffinity::Rather(_) => None,
         NodeAffinity::With { node, .. } => Some(vec![node]),
         NodeAffinity::Data { nodes, .. } => Some(nodes),
@@ -184,7 +179,9 @@ pub(crate) fn candidate_nodes(tables: &Tables, task: &Task) -> Result<BTreeSet<N
     for node in tables.nodes().iter().filter(|node| bound_to.as_ref().is_none_or(|nodes| nodes.contains(&node.id))) {
         let mut snapshot = SchedulerSnapshot::of_nodes([(**node).clone()]);
         tables.tasks_on(&node.id).for_each(|other| _ = snapshot.apply_task_change(&other.id, Some(other)));
-        match snapshot.place(&modest) {
+        let placed =
+            if has_data { place_with_data(tables, &mut snapshot, &modest, &node.id) } else { snapshot.place(&modest) };
+        match placed {
             Ok(_) => _ = nodes.insert(node.id.clone()),
             Err(why) => why_not = format!("node {}: {why}", node.display_name()),
         }

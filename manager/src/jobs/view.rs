@@ -10,8 +10,8 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        AccountKind, AssignedDevice, Constraint, DeviceRequest, Job, JobLabel, JobLayout, JobSpec, Node, PartitionSpec,
-        Queue, QueueSpec, Task, VolumePolicy,
+        AccountKind, AssignedDevice, DeviceRequest, Job, JobLabel, JobLayout, JobSpec, Node, PartitionSpec, Queue,
+        QueueSpec, Task, VolumePolicy,
     },
 };
 use hoist_queue::{
@@ -34,6 +34,7 @@ use crate::{
     placement::{
         awaited,
         inventory::{DataNodes, data_nodes},
+        partitions::members,
     },
     tasks::node_name,
 };
@@ -42,9 +43,6 @@ use crate::{
 fn default_partition() -> PartitionSpec {
     PartitionSpec { name: "default".into(), ..PartitionSpec::default() }
 }
-
-/// Separates the alternatives of a constraint, of which a node must meet one.
-pub(crate) const CONSTRAINT_ALTERNATIVE: &str = "||";
 
 /// A job's requirements for a node: its constraints, the oldest protocol with which a node can run it, and the location
 /// of its data.
@@ -356,14 +354,6 @@ fn describe_data(tables: &Tables, data: &DataNodes) -> String {
     let nodes: Vec<String> = data.nodes.iter().map(|node| node_name(tables, node)).collect();
     let place = if nodes.is_empty() { "different nodes".to_owned() } else { format!("node {}", nodes.join(", ")) };
     format!("the data of volume {} is on {place}", data.volumes.join(", "))
-}
-
-/// Returns for each node whether it meets all constraints. Malformed constraints are refused when they are written.
-pub(super) fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> {
-    let alternatives = |text: &String| text.split(CONSTRAINT_ALTERNATIVE).filter_map(|one| one.parse().ok()).collect();
-    let constraints: Vec<Vec<Constraint>> = constraints.iter().map(alternatives).collect();
-    let meets = |node: &Node| constraints.iter().all(|any| any.iter().any(|one| one.met_by(node)));
-    nodes.iter().map(|node| meets(node)).collect()
 }
 
 fn bookings(tables: &Tables, spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {

@@ -20,7 +20,7 @@ use hoist_proto::{
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
 use hoist_store::Tables;
 
-use super::{AffinityResolver, NodeAffinity, moves};
+use super::{AffinityResolver, NodeAffinity, moves, partitions::is_in_partition};
 use crate::{
     claims,
     tasks::{new_task, release},
@@ -97,7 +97,11 @@ pub(crate) fn why_cannot_start(tables: &Tables, followers: &[Task]) -> Option<St
     }
 
     followers.iter().find_map(|task| {
-        let why = snapshot.place(task).err()?;
+        let node = task.node.as_ref().and_then(|id| tables.nodes().get(id));
+        let why = match node.is_none_or(|node| is_in_partition(tables, task, node)) {
+            true => snapshot.place(task).err()?.to_string(),
+            false => "the node is not in its partition".to_owned(),
+        };
         Some(format!("service {} could not start there: {why}", task.service_name))
     })
 }
@@ -213,6 +217,10 @@ fn ahead_of_jobs(tables: &Tables, snapshot: &mut SchedulerSnapshot, seeking: Vec
     let mut found = Vec::new();
     for (task, affinity) in seeking {
         let nodes = match affinity {
+            NodeAffinity::Anywhere if task.spec.queue.is_some() => {
+                let members = tables.nodes().iter().filter(|node| is_in_partition(tables, task, node));
+                members.map(|node| Some(node.id.clone())).collect()
+            }
             NodeAffinity::Anywhere | NodeAffinity::Rather(_) => vec![slot_of(task).1.cloned()],
             NodeAffinity::With { node, .. } => vec![Some(node)],
             NodeAffinity::Data { nodes, .. } => nodes.into_iter().map(Some).collect(),

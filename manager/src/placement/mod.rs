@@ -19,7 +19,9 @@ pub(crate) mod generations;
 pub(crate) mod inventory;
 pub(crate) mod moves;
 mod overlap;
+pub(crate) mod partitions;
 mod rebalance;
+mod returning;
 mod stranded;
 pub(crate) mod volumes;
 
@@ -28,4 +30,5 @@ pub(crate) use affinity::{
 };
 pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;
+pub(crate) use returning::place_with_data;
 pub(crate) use stranded::why_predecessor_stays;

@@ -11,7 +11,7 @@ use hoist_proto::{
     spec::{
         Access, AccessRules, Attachment, Automation, BackupJob, BackupReport, Certificate, Cluster, ClusterClaim,
         ClusterNetwork, ClusterVolume, Config, Job, JobSpec, Node, PushedManifest, Queue, Revision, Secret, Service,
-        Task, TaskSpec, Token,
+        Task, TaskSpec, TaskState, Token,
     },
 };
 
@@ -312,6 +312,12 @@ impl Tables {
     /// Returns whether a backup is running a dump command in the service with this name, or is about to.
     pub fn is_being_dumped(&self, service: &str) -> bool {
         self.open_backup_jobs().any(|job| job.dumped_services().any(|name| name == service))
+    }
+
+    /// Returns whether a reboot has stopped all tasks of a service, and nothing has taken their place.
+    pub fn was_interrupted(&self, service: &ServiceId) -> bool {
+        let mut wanted = self.tasks_of(service).filter(|task| task.desired <= TaskState::Running).peekable();
+        wanted.peek().is_some() && wanted.all(|task| task.status.state.is_final() && task.status.interrupted)
     }
 
     pub fn backup_reports(&self) -> &Table<BackupReport> {

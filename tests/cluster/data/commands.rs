@@ -504,7 +504,9 @@ fn a_sleeping_service_keeps_its_data_when_its_container_is_removed() {
 #[test]
 fn a_request_wakes_a_service_that_a_power_cut_has_stopped() {
     let shop = one_machine(&serde_json::json!({}));
-    shop.up(&SLEEPING_YAML.replace("idle: 1s", "idle: 1h")).ok();
+    let database = "db: {image: busybox, init: true, command: sleep 1000, healthcheck: {test: 'true', interval: 1s}}";
+    let file = SLEEPING_YAML.replace("idle: 1s", "idle: 1h");
+    shop.up(&format!("{file}    depends_on: {{db: {{condition: service_healthy}}}}\n  {database}")).ok();
     shop.shell("m1", GET_STARTS).ok();
 
     shop.lab(&["kill", "m1"]).ok();
@@ -526,4 +528,21 @@ fn a_prune_keeps_the_anonymous_volume_of_a_mistyped_mount() {
     shop.up(&file).ok();
 
     assert_eq!(shop.shell("m1", GET_STARTS).ok(), "started\nstarted\n");
+}
+
+#[test]
+fn up_warns_once_of_a_volume_that_the_new_image_does_not_declare() {
+    let shop = one_machine(&serde_json::json!({}));
+    let deploy = |path: &str| {
+        shop.m1(&format!("import -c 'VOLUME {path}' root.tar app")).ok();
+        shop.up("services: {app: {image: app, init: true, command: sleep 1000}}").stderr
+    };
+    deploy("/data");
+    shop.m1("compose exec -T app touch /data/rows").ok();
+
+    let said = deploy("/elsewhere");
+
+    assert!(said.contains("may not find its data at /data, because its image has no VOLUME there"), "{said}");
+    assert!(!shop.m1("up -d").stderr.contains("may not find its data"));
+    shop.shell("m1", "hoist compose rollback; hoist compose exec -T app test -e /data/rows").ok();
 }

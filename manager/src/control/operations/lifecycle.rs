@@ -376,3 +376,16 @@ fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
     }
     Ok(())
 }
+
+/// Starts those dependencies of a service that a reboot has stopped. One that a user has stopped stays so.
+pub(in crate::control) fn resume_dependencies(tx: &mut Tx<'_>, service: Arc<Service>) -> Result<(), ControlError> {
+    let mut services = vec![service];
+    add_dependencies(tx, &mut services);
+
+    for dependency in &services[1..] {
+        if dependency.spec.lifecycle == ServiceLifecycle::Running && tx.was_interrupted(&dependency.id) {
+            start(tx, dependency)?;
+        }
+    }
+    Ok(())
+}
