@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::support::{self, CommandOutput, HOIST, TestHost, busybox_tar, run};
+use crate::support::{self, CommandOutput, HOIST, TestHost, busybox_tar, run, user::HIDE_INSTALLED_HOIST};
 
 /// The uid of a user that exists only in these tests.
 const TEST_UID: u32 = 61_234;
@@ -49,8 +49,10 @@ impl UnprivilegedUser {
             for name in apptainer singularity run-singularity; do mount --bind $HOIST $R/bin/$name; done
             cd $R/home/project && exec setpriv --reuid plain --regid plain --clear-groups --inh-caps=-all \
             env -i PATH=$R/bin:/usr/bin:/bin HOME=$R/home USER=plain ON_HOST=yes APPTAINER_CACHEDIR=$R/home/cache sh -c \"$1\"";
+        let enter = format!("{HIDE_INSTALLED_HOIST}; {enter}");
+
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", enter, "sh", line]).env("R", self.root.path()).env("HOIST", HOIST);
+        command.args(["--mount", "sh", "-c", &enter, "sh", line]).env("R", self.root.path()).env("HOIST", HOIST);
         if let Some(process) = self.network {
             let mut outer = Command::new("nsenter");
             outer.arg(format!("--net=/proc/{process}/ns/net")).arg("--").arg("unshare").args(command.get_args());

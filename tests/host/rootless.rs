@@ -10,6 +10,8 @@ use std::{
     process::Command,
 };
 
+use nix::sched::{CloneFlags, unshare};
+
 use crate::support::{
     self, HOIST, TestHost, run,
     user::{TestUser, machine, processes},
@@ -48,6 +50,20 @@ fn jobs_have_own_cpus_and_limited_scratch_space_without_a_cgroup() {
 
     let ended = user.hoist(&["job", "run", "--scratch", "1m", "busybox", "sh", "-c", script]);
     assert!(ended.stdout == "1\n" && ended.stderr.contains("exceeded its scratch space"), "{ended:?}");
+}
+
+#[test]
+fn a_test_user_does_not_find_the_daemon_of_the_machine_that_runs_the_tests() {
+    // A mount namespace belongs to the thread that makes it, and to the processes that this thread starts.
+    let with_stopped_daemon = std::thread::spawn(|| {
+        unshare(CloneFlags::CLONE_NEWNS).unwrap();
+        let script = "mount --make-rprivate /; mount -t tmpfs run /run; mkdir /run/hoist; touch /run/hoist/daemon.lock";
+        run(Command::new("sh").args(["-ec", script])).ok();
+
+        TestUser::plain(64188).hoist(&["job", "run", "busybox", "echo", "own queue"])
+    });
+
+    assert_eq!(with_stopped_daemon.join().unwrap().ok(), "own queue\n");
 }
 
 #[test]

@@ -10,6 +10,12 @@ use std::{
 
 use super::{CommandOutput, HOIST, busybox_tar, logs, observed, run, wait_until};
 
+/// Shell code for a test's own mount namespace. A user's commands look for the machine's daemon first: without this, they
+/// would send jobs to the developer's real queue, or refuse to run because its daemon has stopped.
+pub const HIDE_INSTALLED_HOIST: &str = "for installed in /run/hoist /etc/hoist; do
+    [ ! -d $installed ] || mount -t tmpfs -o mode=755 hidden $installed
+done";
+
 /// A user without special rights, with a home directory, in the test's own network and mount namespaces.
 pub struct TestUser {
     pub root: tempfile::TempDir,
@@ -108,7 +114,8 @@ pub fn processes(user: u32) -> Vec<String> {
 
 /// Starts a process that holds new namespaces open; returns once `script` reports that it is ready.
 pub fn machine(dir: &Path, script: &str) -> Child {
-    let script = format!("ip link set lo up; {script}; echo ready; exec sleep 3600");
+    // Hidden last, because an overlay that `script` mounts would show the files again.
+    let script = format!("ip link set lo up; {script}; {HIDE_INSTALLED_HOIST}; echo ready; exec sleep 3600");
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount", "sh", "-ec", &script]).current_dir(dir).stdout(Stdio::piped());
     let mut machine = command.spawn().unwrap();
