@@ -133,6 +133,10 @@ pub fn boot_without_disks(world: &mut World) {
 
     if world.is_cluster() {
         world.assert_tied_wait("is missing");
+
+        // The first refusal is for the container from before the boot, and the next for one that cannot be created.
+        let errors = "service ps --no-trunc --format {{.Error}} shop_absolute";
+        assert!(wait_until(|| world.m1(errors).ok().matches("mount its disk").count() >= 2));
     }
     let refusal = world.m1("up -d").fails(1);
     assert!(refusal.contains("mount its disk, restore a backup, or start empty"), "{refusal}");
