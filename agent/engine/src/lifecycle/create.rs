@@ -112,6 +112,7 @@ impl EngineInner {
         check_limits_and_profiles(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
+        self.check_missing_paths(&spec).await?;
         // The scheduler has already placed a task on the node that has its volumes.
         if !spec.labels.contains_key(label::TASK) {
             for volume in spec.mounts.iter().filter_map(Mount::local_volume) {

@@ -4,11 +4,12 @@ use std::{cmp::Reverse, path::PathBuf, sync::Arc};
 
 use hoist_proto::{
     id::ServiceId,
-    spec::{Claim, DataKind, Mount, MountKind, OtherWriter},
+    spec::{Claim, ContainerSpec, DataKind, Mount, MountKind, OtherWriter},
 };
 use hoist_toolbox::blocking;
 use hoist_volume::PendingClaim;
 
+use super::mounts::lacks_source;
 use crate::{EngineError, Result, Successor, inner::EngineInner, model::ContainerStatus, record::ContainerRecord};
 
 /// Where other engines keep their volumes, beside the data root.
@@ -42,6 +43,17 @@ impl EngineInner {
             self.check_unlisted_writers(&self.written_paths(&mounts))?;
         }
         self.check_claimed_data(claimant, mounts).await
+    }
+
+    /// Refuses to create a container whose missing paths had data. The usual refusal would invite the user to create them
+    /// empty.
+    pub(super) async fn check_missing_paths(&self, spec: &ContainerSpec) -> Result<()> {
+        let missing: Vec<Mount> = spec.mounts.iter().filter(|mount| lacks_source(mount)).cloned().collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+
+        self.check_claimed_data(Claim::of_container(&spec.labels), missing).await
     }
 
     async fn check_not_replaced(&self, record: &ContainerRecord, claimant: &Claim) -> Result<()> {

@@ -111,17 +111,19 @@ pub(super) fn check(mount: &Mount) -> Result<()> {
     }
     match mount.kind {
         MountKind::Bind if !source.starts_with('/') => refuse(format!("bind source {source:?} must be absolute")),
-        MountKind::Bind
-            if !mount.create_host_path && !Path::new(source).exists() && !api_socket::is_requested(mount) =>
-        {
-            Err(EngineError::InvalidParameter(format!(
-                "invalid mount config for type \"bind\": bind source path does not exist: {source}"
-            )))
-        }
+        MountKind::Bind if lacks_source(mount) => Err(EngineError::InvalidParameter(format!(
+            "invalid mount config for type \"bind\": bind source path does not exist: {source}"
+        ))),
         MountKind::Image if source.is_empty() => refuse("an image mount needs an image".into()),
         MountKind::Npipe | MountKind::Cluster => refuse(format!("mount type {:?} is not supported", mount.kind)),
         _ => Ok(()),
     }
+}
+
+/// Returns whether a mount needs a path of the host that does not exist, and that a start would not create.
+pub(super) fn lacks_source(mount: &Mount) -> bool {
+    let source = Path::new(mount.source.as_deref().unwrap_or_default());
+    mount.kind == MountKind::Bind && !mount.create_host_path && !source.exists() && !api_socket::is_requested(mount)
 }
 
 /// Checks the propagation of a mount that includes the engine's own directories. The container must follow unmounts
