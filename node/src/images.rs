@@ -119,7 +119,7 @@ impl Member {
     pub async fn resolve_task_image(&self, name: &str, passed_by: Option<&NodeId>) -> Option<TaskImage> {
         let there = async |node: &Node| {
             let found = self.find_image(node, name).await;
-            found.ok().map(|found| TaskImage { id: found.id, node: node.id.clone() })
+            found.ok().flatten().map(|found| TaskImage { id: found.id, node: node.id.clone() })
         };
         if let Some(node) = passed_by.and_then(|node| self.control()?.node(node.as_str()).ok())
             && let Some(image) = there(&node).await
@@ -146,12 +146,12 @@ impl Member {
         Some(ImagePeer { name: node.to_string(), socket })
     }
 
-    /// Finds the image that a name refers to on another node.
+    /// Finds the image that a name refers to on another node, if that has one.
     ///
     /// # Errors
-    /// Fails if the node has no image of that name, or cannot be reached.
+    /// Fails if the node does not answer.
     #[hoist_toolbox::boxed]
-    pub async fn find_image(&self, node: &Node, name: &str) -> Result<FoundImage, MemberError> {
+    pub async fn find_image(&self, node: &Node, name: &str) -> Result<Option<FoundImage>, MemberError> {
         let place = self.now().place.ok_or(MemberError::NotPart)?;
         let socket = place.images.socket(&node.id, &node.address)?;
         let stream = UnixStream::connect(&socket).await?;
@@ -173,11 +173,14 @@ impl Member {
         let body = axum::body::to_bytes(axum::body::Body::new(answer.into_body()), 64 << 10)
             .await
             .map_err(|error| refused(error.to_string()))?;
+        if status.is_client_error() {
+            return Ok(None);
+        }
         if !status.is_success() {
             return Err(refused(String::from_utf8_lossy(&body).into_owned()));
         }
         let found: ImageLookupResponse = json::from_slice(&body).map_err(|error| refused(error.to_string()))?;
-        Ok(FoundImage { id: found.id, age: found.age, peer: ImagePeer { name: node.id.to_string(), socket } })
+        Ok(Some(FoundImage { id: found.id, age: found.age, peer: ImagePeer { name: node.id.to_string(), socket } }))
     }
 }
 

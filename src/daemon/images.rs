@@ -48,7 +48,7 @@ impl LocalImages {
     async fn look_up_on_managers(&self, name: &str, only: Option<&NodeId>) -> Option<NamedImage> {
         let member = self.member.get()?;
         for node in managers_to_ask(member, only) {
-            if let Ok(found) = member.find_image(&node, name).await {
+            if let Ok(Some(found)) = member.find_image(&node, name).await {
                 return Some(NamedImage { id: found.id, age: found.age });
             }
         }
@@ -71,13 +71,10 @@ impl LocalImages {
     async fn pull_from_manager(&self, name: &str, node: &Node) -> Result<Option<String>, String> {
         let Some(member) = self.member.get() else { return Ok(None) };
         let Ok(reference) = Reference::parse(name) else { return Ok(None) };
-        let found = match member.find_image(node, name).await {
-            Ok(found) => found,
-            Err(error) => {
-                tracing::debug!(node = %node.id, "cannot find the image {name} on the node: {error}");
-                return Ok(None);
-            }
-        };
+        let found = member.find_image(node, name).await.map_err(|error| {
+            format!("the leader cannot ask manager {} for its image {name}: {error}; try again", node.display_name())
+        })?;
+        let Some(found) = found else { return Ok(None) };
 
         let failure = |why: String| {
             format!(

@@ -26,6 +26,15 @@ pub fn faulty_device(task: &Task, node: &Node) -> Option<String> {
     })
 }
 
+/// Describes one of the task's devices that no new container gets.
+pub fn set_aside_device(task: &Task, node: &Node) -> Option<String> {
+    task.devices.iter().find_map(|given| {
+        let kind = node.description.devices.iter().find(|kind| kind.name == given.kind)?;
+        let device = kind.devices.iter().find(|device| device.name == given.name)?;
+        device.set_aside.as_ref().map(|_| format!("its device {}={} is set aside", kind.name, device.short()))
+    })
+}
+
 /// The rules by which devices are chosen.
 #[derive(Clone, Copy)]
 struct DeviceSelectionRules {

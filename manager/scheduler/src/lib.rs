@@ -19,7 +19,7 @@ mod group;
 mod needs;
 mod snapshot;
 
-pub use device::{faulty_device, holds_devices, why_devices_unsatisfiable};
+pub use device::{faulty_device, holds_devices, set_aside_device, why_devices_unsatisfiable};
 
 pub use filter::NoSuitableNode;
 pub use needs::{ReturnTo, TaskRequirements};

@@ -31,7 +31,7 @@ use super::{ControlApi, ControlError, archived, query};
 use crate::{
     jobs::{
         JOB, JobRequestError, accept, can_see, check_rules, check_rules_are_supported, device_model, end,
-        holds::HoldChange, is_admin, queue, remove, requeue_ended, submit, usage_of,
+        holds::HoldChange, is_admin, queue, remove, requeue_ended, submit, usage_of, why_service_decides,
     },
     tasks::node_name,
 };
@@ -432,11 +432,7 @@ fn tasks_by_rank(tables: &Tables, job: &Job) -> Result<Vec<Arc<Task>>, ControlEr
 fn find_own(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
     let found = find(tables, caller, name)?;
     if let Some(job) = found.iter().find(|job| job.spec.replica.is_some() && !job.status.state.is_final()) {
-        return Err(ControlError::Conflict(format!(
-            "job {} is the replica {} of a service: change, scale or stop the service instead",
-            job.label(),
-            job.spec.name
-        )));
+        return Err(ControlError::Conflict(why_service_decides(job)));
     }
     let other = found.iter().find(|job| job.user != caller.user).filter(|_| !is_admin(tables, caller));
     match other {

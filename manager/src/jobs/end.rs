@@ -13,7 +13,7 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JOB, account, archive, checkpoint};
+use super::{JOB, JobRequestError, account, archive, checkpoint};
 
 /// The longest grace period of a job on loan. It gets that twice, as its notice and to stop.
 const MAX_GRACE_ON_LOAN: Duration = Duration::from_secs(150);
@@ -192,8 +192,12 @@ pub(crate) fn remove(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
     tx.remove::<Job>(&job.id)
 }
 
-/// Puts a job that has ended back into the queue.
-pub(crate) fn requeue_ended(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
+/// Puts a job that has ended back into the queue. A replica gets a new job from its service instead.
+pub(crate) fn requeue_ended(tx: &mut Tx<'_>, job: &Job) -> Result<(), JobRequestError> {
+    if job.spec.replica.is_some() {
+        return Err(JobRequestError::Precondition(why_service_decides(job)));
+    }
+
     super::history::record(tx, &job.id, job.status.state, job.status.exit_code)?;
     drop_service(tx, job)?;
     let now = tx.now();
@@ -220,7 +224,17 @@ pub(crate) fn requeue_ended(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError
             // The time in which it was stopped does not count as waiting.
             Arc::make_mut(&mut job.spec).begin = Some(now);
         }
-    })
+    })?;
+    Ok(())
+}
+
+/// Says why the job of a replica cannot be changed by itself.
+pub(crate) fn why_service_decides(job: &Job) -> String {
+    format!(
+        "job {} is the replica {} of a service: change, scale or stop the service instead",
+        job.label(),
+        job.spec.name
+    )
 }
 
 fn drop_network(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {

@@ -61,7 +61,7 @@ pub(crate) use checkpoint::{checkpoint_name, checkpoint_result, record_restore_o
 pub(crate) use depend::{DependencyStatus, JobStateIndex, waits_for_others};
 pub(crate) use end::{
     AttemptOutcome, close, close_with_usage, count, drop_service, end, mark_leaving, remove, remove_service,
-    requeue_ended, stop_containers,
+    requeue_ended, stop_containers, why_service_decides,
 };
 pub(crate) use hoist_proto::cron::read_schedule;
 pub(crate) use hoist_proto::label::JOB;

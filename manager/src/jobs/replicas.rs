@@ -17,7 +17,7 @@ use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
 use crate::{
     placement::{AffinityResolver, NodeAffinity, partitions::is_in_partition, place_with_data, why_predecessor_stays},
     protocol_version,
-    tasks::{PredecessorState, awaits_queue, predecessor},
+    tasks::{PredecessorState, awaits_queue, node_name, predecessor},
 };
 
 /// Only those with the daemon's rights can create services.
@@ -148,6 +148,25 @@ pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId) -
     let moved = Task { node: Some(node.id.clone()), ..task.clone() };
     let placed = SchedulerSnapshot::of(tables).place(&moved).ok()?;
     Some(Task { devices: placed.devices, ..moved })
+}
+
+/// Returns those of a task's [`candidate_nodes`] that the queue may give it.
+///
+/// # Errors
+/// Says why there is none.
+pub(crate) fn nodes_in_partition(tables: &Tables, task: &Task) -> Result<BTreeSet<NodeId>, String> {
+    let nodes = candidate_nodes(tables, task)?;
+    if nodes.iter().filter_map(|id| tables.nodes().get(id)).any(|node| is_in_partition(tables, task, node)) {
+        return Ok(nodes);
+    }
+
+    match AffinityResolver::default().find(tables, task) {
+        NodeAffinity::Data { nodes, data } => {
+            let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
+            Err(format!("its {data} is on node {}, which is not in its partition", names.join(", ")))
+        }
+        _ => Ok(nodes),
+    }
 }
 
 /// Returns the nodes on which the scheduler would place a task if they had room for it. The queue does not know about

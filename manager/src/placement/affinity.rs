@@ -15,14 +15,14 @@ use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
 use super::{
-    awaited, checkpoints,
+    checkpoints,
     data::{self, DataAffinity},
     inventory, moves,
     volumes::{self, CoMountedVolumes, SlotNodeHistory},
 };
 use crate::{
     claims,
-    tasks::{container_name, is_lost, is_surplus, may_be_running, new_task, node_name},
+    tasks::{container_name, is_lost, new_task, node_name},
 };
 
 /// The nodes on which a task must or should run.
@@ -167,7 +167,7 @@ impl AffinityResolver {
     }
 
     /// Returns where a task belongs for the sake of its data, and that of the containers that have to run beside it.
-    fn find_data(&mut self, tables: &Tables, task: &Task, scope: ClaimScope) -> NodeAffinity {
+    pub(super) fn find_data(&mut self, tables: &Tables, task: &Task, scope: ClaimScope) -> NodeAffinity {
         if task.project.is_none() && !data::may_have_data(tables, task) {
             return NodeAffinity::Anywhere;
         }
@@ -205,54 +205,6 @@ impl AffinityResolver {
         let slots = slots.or_insert_with(|| SlotNodeHistory::of(tables, &task.service));
         data::find(tables, task, scope, slots, &mut self.companions)
     }
-}
-
-/// Refuses a change that would stop a task and leave its successor without a node, because of where its data is.
-pub(crate) fn check_change(tables: &Tables, changed: &Service) -> Result<(), String> {
-    let spec = &changed.spec;
-    let is_placed = spec.lifecycle != ServiceLifecycle::Removed && matches!(spec.mode, ServiceMode::Replicated { .. });
-    if !is_placed || tables.nodes().len() < 2 {
-        return Ok(());
-    }
-
-    let is_running = |task: &Task| task.desired <= TaskState::Running && may_be_running(tables, task);
-    let is_replaced = |task: &Task| task.spec_hash != changed.spec_hash || task.spec.placement != spec.task.placement;
-    // A sleeping service counts as running: it has to wake up where its data is.
-    let is_asleep = tables.services().get(&changed.id).is_some_and(|there| {
-        let is_changed = there.spec_hash != changed.spec_hash || there.spec.task.placement != spec.task.placement;
-        is_changed && there.spec.is_asleep() && there.spec.lifecycle == ServiceLifecycle::Running
-    });
-    let is_needed =
-        |task: &Task| if is_asleep { task.slot == 1 } else { is_running(task) && !is_surplus(changed, task) };
-
-    let mut resolver = AffinityResolver::default();
-    for task in tables.tasks_of(&changed.id) {
-        let has_data = data::tie(tables, task).is_some();
-        if !has_data || !is_needed(task) || is_lost(tables, task) || !is_replaced(task) {
-            continue;
-        }
-
-        let successor = new_task(changed, task.slot, None, task.id.clone());
-        let why = match resolver.find_data(tables, &successor, ClaimScope::of_service(spec)) {
-            NodeAffinity::Data { nodes, data } if !data::suits_any(tables, &successor, &nodes) => {
-                let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
-                let ways = data::ways_to_leave(&data, names.first().map_or("NODE", String::as_str));
-                format!("its {data} is on node {}, where it could not start ({ways})", names.join(", "))
-            }
-            NodeAffinity::Data { nodes, data }
-                if nodes.len() == 1 && !awaited::has_room_to_grow(tables, task, &successor) =>
-            {
-                let name = node_name(tables, &nodes[0]);
-                format!(
-                    "its {data} is on node {name}, which has too few free CPUs or too little free memory for its new reservation"
-                )
-            }
-            NodeAffinity::Nowhere(why) => format!("its next task would not start: {why}"),
-            _ => continue,
-        };
-        return Err(format!("service {} is left as it is, because {why}", spec.name));
-    }
-    Ok(())
 }
 
 /// Whether the task is bound to certain nodes, so that the scheduler is not free to choose.

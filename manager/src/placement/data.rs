@@ -9,7 +9,6 @@ use hoist_proto::{
         WrittenData,
     },
 };
-use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
 use super::{
@@ -158,12 +157,6 @@ pub(crate) fn shared_paths(tables: &Tables, task: &Task, node: &NodeId) -> Vec<S
 
     let paths = claims::kept_data(tables, task).into_iter().filter(|data| data.is_shared && !data.kind.is_volume());
     paths.map(|data| SharedPath { path: data.source.clone(), must_exist }).collect()
-}
-
-/// Returns whether a task could ever run on one of these nodes as they are now.
-pub(super) fn suits_any(tables: &Tables, task: &Task, nodes: &[NodeId]) -> bool {
-    let needs = TaskRequirements::of(task).without_devices();
-    nodes.iter().filter_map(|id| tables.nodes().get(id)).any(|node| fits(&needs, node))
 }
 
 /// Explains why a task cannot run where its data is: the scheduler's reasons for that node, and what to do.

@@ -7,6 +7,7 @@
 //! - `moves` knows which volumes are being moved, and which leave a node that is drained.
 //! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
 //! - `awaited` keeps a service's resources for it between two of its tasks.
+//! - `succession` refuses a change after which a task could not start where its data is.
 //! - `overlap` finds out whether a task can start beside the one that it replaces.
 //! - `stranded` keeps a task on a node without a daemon, if a successor could not reach what it needs there.
 //! - `rebalance` chooses the tasks that should move to nodes that have fewer.
@@ -23,12 +24,12 @@ pub(crate) mod partitions;
 mod rebalance;
 mod returning;
 mod stranded;
+mod succession;
 pub(crate) mod volumes;
 
-pub(crate) use affinity::{
-    AffinityResolver, NodeAffinity, check_change, is_bound_to_nodes, is_separated_from_companion, why_bound,
-};
+pub(crate) use affinity::{AffinityResolver, NodeAffinity, is_bound_to_nodes, is_separated_from_companion, why_bound};
 pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;
 pub(crate) use returning::place_with_data;
 pub(crate) use stranded::why_predecessor_stays;
+pub(crate) use succession::{check_change, why_device_is_withheld};

@@ -3,11 +3,17 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use hoist_proto::spec::{AccountSpec, JobSpec, NodeState, PartitionSpec, QueueSpec, Task, TaskState, TaskStatus};
+use hoist_proto::spec::{
+    AccountSpec, Job, JobSpec, JobState, JobStatus, Node, NodeState, PartitionSpec, QueueSpec, Task, TaskState,
+    TaskStatus, UpOptions,
+};
 use hoist_scheduler::holds_devices;
 
 use super::tests::{JobQueueFixture, caller, job};
-use crate::testing::{exited, next_successful_status};
+use crate::{
+    placement::inventory::{self, InventoryOccasion},
+    testing::{exited, next_successful_status},
+};
 
 fn service(image: &str, replicas: u32) -> String {
     format!(
@@ -226,4 +232,119 @@ async fn replicas_only_get_nodes_that_the_scheduler_accepts() {
         lab.run().await;
     }
     assert_eq!((lab.serving(), lab.text().matches(" pending (node ").count()), (2, 1), "{}", lab.text());
+}
+
+#[tokio::test]
+async fn the_ended_job_of_a_replica_cannot_be_requeued() {
+    let lab = JobQueueFixture::new(1, 2).await;
+    for replicas in [1, 0, 1] {
+        lab.up(&service("one", replicas)).await;
+    }
+
+    let requeued = lab.control.requeue_jobs(caller("root"), "1").await;
+    let held = lab.control.requeue_and_hold_jobs(caller("root"), "1").await;
+
+    for refusal in [requeued, held].map(Result::unwrap_err) {
+        assert!(refusal.to_string().contains("change, scale or stop the service"), "{refusal}");
+    }
+    assert_eq!(lab.open(), ["2 demo_llm.1 running"]);
+    assert_eq!(lab.control.remove_jobs(caller("root"), "1").await.unwrap(), ["1"]);
+}
+
+#[tokio::test]
+async fn a_second_job_of_a_replica_ends_and_leaves_its_task_running() {
+    for state in [JobState::Pending, JobState::Running] {
+        let lab = JobQueueFixture::new(1, 2).await;
+        for replicas in [1, 0, 1] {
+            lab.up(&service("one", replicas)).await;
+        }
+        let tasks = lab.world.describe();
+
+        let status = if state == JobState::Running { lab.get("2").status } else { JobStatus::default() };
+        let ended = lab.get("1").id;
+        lab.world.store.update(|tx| tx.modify::<Job>(&ended, |job| job.status = status)).await.unwrap();
+        lab.run().await;
+
+        assert_eq!(lab.open(), ["2 demo_llm.1 running"], "{state}");
+        assert_eq!(lab.world.describe(), tasks, "{state}");
+    }
+}
+
+fn model(image: &str, gpus: u32, partition: &str) -> String {
+    format!(
+        "{{services: {{llm: {{image: {image}, gpus: [{{count: {gpus}}}], x-hoist-queue: {{partition: {partition}}},
+            volumes: ['data:/data']}}}}, volumes: {{data: {{}}}}}}"
+    )
+}
+
+impl JobQueueFixture {
+    /// Runs [`model`] with its volume on `node1`, which has one GPU. `node2` has two.
+    async fn with_model() -> Self {
+        let lab = Self::new(2, 2).await;
+        lab.change_first_node(|node| node.description.devices[0].devices.truncate(1)).await;
+        lab.set_partitions(&[("small", "node1"), ("large", "node2")]).await;
+        lab.up(&model("one", 1, "small")).await;
+
+        let node = lab.control.node("node1").unwrap().id;
+        let report = |tx: &mut hoist_store::Tx<'_>| {
+            inventory::record(tx, &node, &["demo_data".to_owned()], InventoryOccasion::Change)
+        };
+        lab.world.store.update(report).await.unwrap();
+        assert_eq!(lab.serving(), 1);
+        lab
+    }
+
+    async fn change_first_node(&self, change: impl FnOnce(&mut Node) + Send) {
+        let node = self.control.node("node1").unwrap().id;
+        self.world.store.update(|tx| tx.modify::<Node>(&node, change)).await.unwrap();
+    }
+
+    /// Makes a partition of each of these nodes, and `all`.
+    async fn set_partitions(&self, members: &[(&str, &str)]) {
+        let partition = |(name, node): &(&str, &str)| PartitionSpec {
+            name: (*name).into(),
+            constraints: vec![format!("node.hostname == {node}")],
+            ..PartitionSpec::default()
+        };
+        let all = PartitionSpec { name: "all".into(), ..PartitionSpec::default() };
+        let partitions = members.iter().map(partition).chain([all]).collect();
+        self.control.set_queue_spec(caller("root"), QueueSpec { partitions, ..QueueSpec::default() }).await.unwrap();
+    }
+
+    async fn refusal(&self, yaml: &str) -> String {
+        self.world.up_with(yaml, UpOptions::default()).await.unwrap_err().to_string()
+    }
+}
+
+#[tokio::test]
+async fn a_change_is_refused_if_the_replica_could_not_start_beside_its_volume() {
+    let lab = JobQueueFixture::with_model().await;
+
+    for (yaml, why) in [
+        (model("one", 1, "large"), "node1, which is not in its partition"),
+        (model("one", 2, "all"), "node1, which does not have the devices"),
+    ] {
+        let refusal = lab.refusal(&yaml).await;
+        assert!(refusal.contains(why), "{refusal}");
+    }
+
+    lab.up(&model("one", 1, "all")).await;
+    assert_eq!((lab.open(), lab.serving()), (vec!["2 demo_llm.1 running".to_owned()], 1));
+
+    lab.change_first_node(|node| node.description.devices[0].devices[0].set_aside = Some("by hand".into())).await;
+    let refusal = lab.refusal(&model("two", 1, "all")).await;
+    assert!(refusal.contains("no other device is free, and its device lab.example/gpu=0 is set aside"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_replica_whose_node_has_left_its_partition_takes_updates_and_says_why_it_cannot_start_anew() {
+    let lab = JobQueueFixture::with_model().await;
+    lab.set_partitions(&[("small", "node2")]).await;
+
+    lab.up(&model("two", 1, "small")).await;
+    assert_eq!((lab.open(), lab.serving()), (vec!["1 demo_llm.1 running".to_owned()], 1));
+
+    lab.up(&model("two", 1, "small").replace("image:", "scale: 0, image:")).await;
+    lab.up(&model("two", 1, "small")).await;
+    assert!(lab.text().contains("volume demo_data is on node node1, which is not in its partition"), "{}", lab.text());
 }

@@ -29,9 +29,21 @@ pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), S
         let tasks = tx.tasks_of(&service.id).filter(|task| task.spec.queue.is_some());
         slots.extend(tasks.map(|task| (ReplicaSlot { service: service.id.clone(), slot: task.slot }, None)));
     }
-    for job in tx.open_replica_jobs() {
-        slots.extend(job.spec.replica.clone().map(|replica| (replica, Some(job.clone()))));
+
+    // Before 0.21, `job requeue` could give a slot a second job. A running one stays, and otherwise the later one.
+    let mut open: Vec<Arc<Job>> = tx.open_replica_jobs().cloned().collect();
+    open.sort_by_key(|job| (job.status.state == JobState::Running, job.number));
+    for job in open {
+        let Some(replica) = job.spec.replica.clone() else { continue };
+        match slots.insert(replica, Some(job)).flatten() {
+            Some(surplus) if surplus.status.state == JobState::Running => release(tx, &surplus, uses)?,
+            Some(surplus) => {
+                close(tx, &surplus, JobState::Cancelled, "the replica has another job".into(), None, tx.now())?
+            }
+            None => {}
+        }
     }
+
     for (replica, job) in slots {
         match job {
             Some(job) if job.status.state == JobState::Running => {

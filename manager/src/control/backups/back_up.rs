@@ -31,7 +31,7 @@ use super::{
 use crate::{
     backup_reports::{self, ReportTopic},
     control::ControlError,
-    placement::checkpoints,
+    placement::{checkpoints, why_device_is_withheld},
     tasks,
 };
 
@@ -148,17 +148,35 @@ fn refreshed(tables: &Tables, requested: &[CoveredPart]) -> Vec<CoveredPart> {
     parts
 }
 
+/// Makes a backup freeze its services if one of them could not start again after a stop. Returns the warning for that.
+fn freeze_unless_restartable(tables: &Tables, parts: &mut [CoveredPart]) -> Option<String> {
+    let stopped = parts.iter().filter(|covered| covered.policy.mode == BackupMode::Stop);
+    let mut users =
+        stopped.flat_map(|covered| stoppable_users(tables, &covered.part, &covered.node, &covered.part.source));
+    let warning = users.find_map(|task| {
+        let why = why_device_is_withheld(tables, task)?;
+        let service = &task.service_name;
+        Some(format!(
+            "this backup has mode freeze instead of stop, because service {service} could not start again: {why}"
+        ))
+    })?;
+
+    for covered in parts.iter_mut().filter(|covered| covered.policy.mode == BackupMode::Stop) {
+        covered.policy.mode = BackupMode::Freeze;
+    }
+    Some(warning)
+}
+
 /// Says why a backup must not take the place of earlier ones, if so.
 fn suspicion(catalog: &Catalog, notes: &[SnapshotNote]) -> Option<String> {
-    let shrinkage = |note: &SnapshotNote| catalog.shrinkage(&note.part, note.bytes?, note.is_dump);
+    let shrinkage =
+        |note: &SnapshotNote| Some((note.part.name(), catalog.shrinkage(&note.part, note.bytes?, note.is_dump)?));
     let is_new_and_empty =
         |note: &SnapshotNote| note.bytes == Some(0) && catalog.last_good(&note.part, note.is_dump).is_none();
 
-    let name = notes.first()?.part.name();
-    let finding = notes
-        .iter()
-        .find_map(shrinkage)
-        .or_else(|| notes.iter().all(is_new_and_empty).then(|| format!("{name} is empty")))?;
+    let first = notes.first()?.part.name();
+    let emptiness = || notes.iter().all(is_new_and_empty).then(|| (first.clone(), format!("{first} is empty")));
+    let (name, finding) = notes.iter().find_map(shrinkage).or_else(emptiness)?;
     Some(format!(
         "{finding}, so earlier backups are kept and preferred; if that size is right, run \"hoist backup run {name} --accept\""
     ))
@@ -352,6 +370,18 @@ impl<N: BackupNodes> JobRun<'_, N> {
     }
 
     async fn stop_services(&self, plan: &BackupPlan) -> Result<(), JobError> {
+        let is_frozen_instead = self.change(|tx, job| {
+            let BackupWork::Backup { parts, .. } = &mut job.work else { return Ok(false) };
+            let Some(warning) = freeze_unless_restartable(tx, parts) else { return Ok(false) };
+
+            tracing::warn!("{warning}");
+            job.warnings.push(warning);
+            Ok(true)
+        });
+        if is_frozen_instead.await? {
+            return self.enter(BackupPhase::Copying).await;
+        }
+
         let deadline = Instant::now() + plan.stall_timeout(STALL_TIMEOUT);
         self.stop_tasks(BackupPhase::Copying, deadline, |tables| plan.tasks_to_stop(tables)).await
     }

@@ -12,7 +12,7 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::{catalog::CatalogEntry, coverage::existing_service, session::is_older, subject::list, targets};
+use super::{catalog::CatalogEntry, coverage::existing_service, lost_node, session::is_older, subject::list, targets};
 use crate::{
     claims,
     control::ControlError,
@@ -263,8 +263,9 @@ impl RestorePlanner<'_> {
         let RestoreDestination { kind, source, claims, .. } = &restored.destination;
         let node = node_name(tables, &restored.node);
 
-        let why = if moves::restore_of(tables, source).is_some() {
-            "another restore of it is in progress; see \"hoist backup ps\"".to_owned()
+        let why = if let Some(other) = moves::restore_of(tables, source) {
+            let state = lost_node::explain_wait(tables, other);
+            format!("another restore of it is {}", state.as_deref().unwrap_or("in progress; see \"hoist backup ps\""))
         } else if moves::move_of(tables, source).is_some_and(|moving| is_up(tables, &moving.from)) {
             "it is being moved".to_owned()
         } else if moves::is_held(tables, source) && moves::move_of(tables, source).is_some() {

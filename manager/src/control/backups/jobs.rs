@@ -15,7 +15,7 @@ use hoist_store::{StoreError, Tables, Tx};
 use jiff::SignedDuration;
 use tokio::time::Instant;
 
-use super::subject::list;
+use super::{lost_node, subject::list};
 use crate::control::confine::FoundObjects;
 use crate::control::{ControlApi, ControlError};
 
@@ -32,6 +32,8 @@ struct BoardState {
     progress: BTreeMap<BackupJobId, (Option<VolumeProgress>, Instant)>,
     /// The jobs for whose outcome a client waits.
     awaited: BTreeSet<BackupJobId>,
+    /// The restores that are not to wait for nodes that are down.
+    given_up: BTreeSet<BackupJobId>,
 }
 
 impl BackupBoard {
@@ -44,7 +46,13 @@ impl BackupBoard {
     }
 
     pub(super) fn forget(&self, id: &BackupJobId) {
-        self.state().progress.remove(id);
+        let mut state = self.state();
+        state.progress.remove(id);
+        state.given_up.remove(id);
+    }
+
+    pub(super) fn is_given_up(&self, id: &BackupJobId) -> bool {
+        self.state().given_up.contains(id)
     }
 
     pub(super) fn idle_time(&self, id: &BackupJobId) -> Duration {
@@ -81,7 +89,9 @@ impl RequestedJobs {
         self.control.inner.store.view(|tables| {
             let open =
                 self.ids.iter().filter_map(|id| tables.backup_jobs().get(id)).find(|job| !job.phase.is_final())?;
-            Some(self.control.inner.backups.progress(open))
+            let stuck = lost_node::explain_wait(tables, open);
+            let waiting = stuck.map(|state| VolumeProgress { state, ..VolumeProgress::default() });
+            Some(waiting.unwrap_or_else(|| self.control.inner.backups.progress(open)))
         })
     }
 
@@ -156,19 +166,12 @@ pub(super) fn add(tx: &mut Tx<'_>, job: BackupJob) -> Result<(), ControlError> {
     Ok(tx.put(job)?)
 }
 
-/// Returns the jobs that are going to end early. A restore that replaces files already is not among them.
-pub(super) fn cancel_all(
-    tx: &mut Tx<'_>,
-    why: &str,
-    is_chosen: impl Fn(&BackupJob) -> bool,
-) -> Result<Vec<BackupJobId>, StoreError> {
+/// Makes jobs end early, except for a restore that replaces files already.
+pub(super) fn cancel_all(tx: &mut Tx<'_>, why: &str, is_chosen: impl Fn(&BackupJob) -> bool) -> Result<(), StoreError> {
     let chosen = tx.open_backup_jobs().filter(|job| job.phase != BackupPhase::Installing && is_chosen(job));
     let ids: Vec<BackupJobId> = chosen.map(|job| job.id.clone()).collect();
 
-    for id in &ids {
-        tx.modify::<BackupJob>(id, |job| job.cancellation = Some(why.to_owned()))?;
-    }
-    Ok(ids)
+    ids.iter().try_for_each(|id| tx.modify::<BackupJob>(id, |job| job.cancellation = Some(why.to_owned())))
 }
 
 /// Returns whether another job that uses one of a job's targets is in one of these phases.
@@ -218,19 +221,19 @@ impl ControlApi {
 
     /// Returns the jobs in progress and the last ones that have ended, the oldest first.
     pub fn backup_jobs(&self) -> Vec<BackupJobSummary> {
-        let summary = |job: &BackupJob| BackupJobSummary {
+        let summary = |tables: &Tables, job: &BackupJob| BackupJobSummary {
             id: job.id.clone(),
             kind: job.work.noun().to_owned(),
             subject: job.subject.clone(),
             created: job.meta.created,
             phase: job.phase,
             progress: self.inner.backups.progress(job),
-            message: job.message.clone(),
+            message: lost_node::explain_wait(tables, job).unwrap_or_else(|| job.message.clone()),
         };
 
         let mut all: Vec<_> = self.inner.store.view(|tables| {
             let shown = tables.backup_jobs().iter().filter(|job| self.may_have_job(tables, ProjectRole::View, job));
-            shown.map(|job| summary(job)).collect()
+            shown.map(|job| summary(tables, job)).collect()
         });
         all.sort_by_key(|job| job.created);
         all
@@ -240,14 +243,21 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn cancel_backup_jobs(&self, name: &str) -> Result<(), ControlError> {
         let update = self.inner.store.update(|tx| {
-            let named = tx.open_backup_jobs().filter(|job| is_named(job, name) && self.may_have_job(tx, ProjectRole::Deploy, job));
+            let named = tx
+                .open_backup_jobs()
+                .filter(|job| is_named(job, name) && self.may_have_job(tx, ProjectRole::Deploy, job));
             let named: Vec<_> = named.cloned().collect();
-            if named.iter().any(|job| job.phase == BackupPhase::Installing) {
+            let installing: Vec<_> = named.iter().filter(|job| job.phase == BackupPhase::Installing).collect();
+            if let Some(job) = installing.iter().find(|job| !lost_node::can_be_given_up(tx, job)) {
+                let wait = lost_node::explain_wait(tx, job).unwrap_or_else(|| "about to end".into());
                 return Err(ControlError::Conflict(format!(
-                    "cannot cancel {name}: the restore has begun to replace files, and ends once its nodes answer or are removed"
+                    "cannot cancel {name}: the restore has begun to replace files, and is {wait}"
                 )));
             }
-            Ok(cancel_all(tx, "it was cancelled", |job| named.iter().any(|other| other.id == job.id))?)
+
+            self.inner.backups.state().given_up.extend(installing.iter().map(|job| job.id.clone()));
+            cancel_all(tx, "it was cancelled", |job| named.iter().any(|other| other.id == job.id))?;
+            Ok(Vec::from_iter(named.iter().map(|job| job.id.clone())))
         });
 
         let ids = update.await?;

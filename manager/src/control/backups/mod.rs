@@ -12,6 +12,7 @@ mod coverage;
 mod destination;
 mod drill;
 mod jobs;
+mod lost_node;
 mod relevance;
 mod requests;
 mod restore;

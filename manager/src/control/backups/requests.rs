@@ -65,7 +65,7 @@ fn backup_job(tables: &Tables, parts: Vec<CoveredPart>, options: &BackupOptions)
     let only_one = || targets::names(tables).next().filter(|_| targets::names(tables).count() == 1).cloned();
     let Some(target) = options.to.clone().or_else(|| parts.first()?.policy.to.clone()).or_else(only_one) else {
         return Err(ControlError::Refused(
-            "name a target with --to; hoist backup target ls lists them, and hoist backup target add adds one".into(),
+            "no x-hoist-backup names a target for this data: add that key, or name a target with --to; hoist backup target ls lists them, and hoist backup target add adds one".into(),
         ));
     };
 

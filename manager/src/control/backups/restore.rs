@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{
     destination::{check_no_remote_writer, check_not_returned, owner_tasks, volumes_elsewhere},
-    jobs,
+    jobs, lost_node,
     runner::{JobRun, RETRY_DELAY, abandonment},
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older},
     stopping::stoppable_users,
@@ -29,6 +29,7 @@ use crate::{
         checkpoints::forget_lost_copies,
         replaced_copies::{note_holder, note_restored_volume},
     },
+    placement::why_device_is_withheld,
     tasks,
 };
 
@@ -77,6 +78,12 @@ impl<N: BackupNodes> JobRun<'_, N> {
                 return Err(ControlError::Conflict(why).into());
             }
 
+            if let Some((task, why)) =
+                users_to_stop(tx, job).into_iter().find_map(|task| Some((task, why_device_is_withheld(tx, task)?)))
+            {
+                job.warnings.push(format!("service {} may have to wait for another device: {why}", task.service_name));
+            }
+
             let sources: BTreeSet<&String> = parts.iter().map(|restored| &restored.destination.source).collect();
             let reads_them = |other: &BackupJob| {
                 other.phase != BackupPhase::Waiting
@@ -108,6 +115,10 @@ impl<N: BackupNodes> JobRun<'_, N> {
                     Ok(installed) => {
                         record(tx, node, parts, &installed)?;
                         done.push(describe(parts, &installed, job.restored_parts().len() > 1));
+                    }
+                    Err(error @ JobError::GivenUp { .. }) => {
+                        lost_node::note_unconfirmed(tx, parts)?;
+                        failures.push(chain(&error));
                     }
                     Err(error) => failures.push(chain(&error)),
                 }
@@ -144,7 +155,7 @@ impl<N: BackupNodes> JobRun<'_, N> {
         }
     }
 
-    /// Asks until the node answers or is removed, since it may have replaced the files without saying so.
+    /// Asks until the node answers, is removed or is given up, since it may have replaced the files without saying so.
     async fn install_on(&self, node: &NodeId, parts: &[&RestoredPart]) -> Result<InstalledData, JobError> {
         if self.view(|tables| is_older(tables, node)) {
             return self.restore_on_older(node, parts).await;
@@ -153,6 +164,11 @@ impl<N: BackupNodes> JobRun<'_, N> {
         loop {
             match self.session.ask(node, InstallDownloads { count: parts.len() }, STALL_TIMEOUT).await {
                 Err(error @ (JobError::Step(VolumeStepError::NoAnswer { .. }) | JobError::Stalled { .. })) => {
+                    let is_given_up = self.control.inner.backups.is_given_up(&self.job.id);
+                    if is_given_up && self.view(|tables| lost_node::is_down(tables, node)) {
+                        return Err(JobError::GivenUp { node: self.view(|tables| tasks::node_name(tables, node)) });
+                    }
+
                     tracing::debug!(%error, "a restore waits for its node");
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

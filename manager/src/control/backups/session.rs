@@ -51,6 +51,10 @@ pub(super) enum JobError {
     SilentTarget,
     #[error("{0}")]
     Cancelled(String),
+    #[error(
+        "it was cancelled while node {node} was down; that node has either all of its former files or the restored ones"
+    )]
+    GivenUp { node: String },
     /// The job has found something wrong, and has recorded that itself.
     #[error("{0}")]
     Finding(String),

@@ -99,7 +99,7 @@ impl Review<'_> {
         if limits.queued_gpus > 0 {
             return Some(format!(
                 "project {project} may have {} GPUs in services with x-hoist-queue: {{user: {}}} and {} others, and asks for {}, of which {} are \
-                 outside the queue, as those of \"compose run\" are: see queued_gpus and gpus in projects.{entry} of the access rules",
+                 not in such services (those of \"compose run\" never are): see queued_gpus and gpus in projects.{entry} of the access rules",
                 limits.queued_gpus, self.confinement.rights.user, limits.gpus, count.all, count.uncharged
             ));
         }

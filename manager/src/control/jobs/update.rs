@@ -76,6 +76,10 @@ fn changeable(mut jobs: Vec<Arc<Job>>, change: &JobChange) -> Result<Vec<Arc<Job
     });
 
     let Some(job) = first.filter(|_| jobs.is_empty()) else { return Ok(jobs) };
+    if job.spec.replica.is_some() {
+        return Err(ControlError::Conflict(crate::jobs::why_service_decides(&job)));
+    }
+
     let why = match job.status.state {
         JobState::Running => "is running: only its time limit can be changed",
         _ => "has ended: to run it again unchanged, use hoist job requeue",

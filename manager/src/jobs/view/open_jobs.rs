@@ -193,7 +193,7 @@ fn wait_for_attempt(tables: &Tables, node: &NodeId) -> String {
 fn bound_nodes(tables: &Tables, job: &Job) -> (Option<DataNodes>, Option<String>) {
     if let Some(replica) = &job.spec.replica {
         let waiting = replicas::waiting_task(tables, replica).filter(|_| job.status.state == JobState::Pending);
-        return match waiting.map(|task| replicas::candidate_nodes(tables, task)) {
+        return match waiting.map(|task| replicas::nodes_in_partition(tables, task)) {
             Some(Ok(nodes)) => (Some(DataNodes { nodes, volumes: Vec::new() }), None),
             Some(Err(why)) => (None, Some(why)),
             None => (None, None),
