@@ -14,6 +14,8 @@ use tokio::time::Instant;
 use crate::Leader;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often waiting requests make a service try again to start.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The last sign of life of a service.
 struct Activity {
@@ -32,8 +34,9 @@ enum Duty {
     /// An update has to be watched, a backup dumps its data, or a service that depends on it runs.
     Needed,
     Serving,
-    /// It is asleep, or still starting.
-    NotServing,
+    /// It has woken up, and does not serve yet. A restart policy need not be there to repeat a start that has failed.
+    Starting,
+    Asleep,
     /// It is asleep, and a start would make a restore of its data fail.
     BeingRestored,
     /// A reboot has stopped its containers, and no restart policy brings them back. A request can, once it is asleep.
@@ -61,8 +64,10 @@ fn duty(tables: &Tables, service: &Service) -> Duty {
         Duty::Needed
     } else if tables.tasks_of(&service.id).any(|task| task.status.is_serving()) {
         Duty::Serving
+    } else if service.spec.is_asleep() {
+        Duty::Asleep
     } else {
-        Duty::NotServing
+        Duty::Starting
     }
 }
 
@@ -82,8 +87,17 @@ async fn set_asleep(leader: &Leader, service: &Service, is_asleep: bool, duty: D
     about_service(service, entry).because(cause).record();
 }
 
+async fn retry_wake_up(leader: &Leader, service: &Service) {
+    if let Err(error) = leader.control.retry_wake_up(&service.id).await {
+        tracing::warn!(service = service.spec.name, %error, "cannot start the service again");
+    }
+}
+
 pub(crate) async fn run(leader: &Leader) {
-    let (mut reports, mut activities) = (leader.control.proxy_reports(), HashMap::<ServiceId, Activity>::new());
+    let mut reports = leader.control.proxy_reports();
+    let mut activities = HashMap::<ServiceId, Activity>::new();
+    let mut retries = HashMap::<ServiceId, Instant>::new();
+
     loop {
         leader.wait_for(may_sleep).await;
         let services: Vec<(Arc<Service>, Duty)> = leader.view(|tables| {
@@ -91,6 +105,8 @@ pub(crate) async fn run(leader: &Leader) {
             sleepers.map(|service| (service.clone(), duty(tables, service))).collect()
         });
         activities.retain(|id, _| services.iter().any(|(service, _)| service.id == *id));
+        retries.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
+
         for (service, duty) in services {
             let load = leader.control.service_load(&service.spec.name);
             let now = Activity { at: Instant::now(), marks: (load.total, service.meta.version) };
@@ -107,6 +123,9 @@ pub(crate) async fn run(leader: &Leader) {
             };
             if is_asleep != service.spec.is_asleep() {
                 set_asleep(leader, &service, is_asleep, duty).await;
+            } else if duty == Duty::Starting && load.open > 0 && !retries.contains_key(&service.id) {
+                retries.insert(service.id.clone(), Instant::now());
+                retry_wake_up(leader, &service).await;
             }
         }
         let _ = tokio::time::timeout(CHECK_INTERVAL, reports.changed()).await;

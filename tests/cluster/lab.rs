@@ -64,7 +64,13 @@ fn power_loss_kills_containers_but_daemon_loss_does_not() {
     let links = || lab.lab(&["exec", "m1", "--", "ip", "-o", "link"]).ok();
     assert!(links().contains(": veth"), "{}", links());
 
+    let mut reader =
+        std::process::Command::new("tail").arg("-F").arg(lab.data_root("m1").join("none")).spawn().unwrap();
     lab.lab(&["kill", "m1"]).ok();
+    let readers_end = reader.try_wait().unwrap();
+    reader.kill().unwrap();
+    reader.wait().unwrap();
+    assert_eq!(readers_end, None, "a program that only names the machine's files");
     assert!(!links().contains(": veth"), "{}", links());
     lab.lab(&["start", "m1"]).ok();
     assert_eq!(status(&lab), "exited\n");

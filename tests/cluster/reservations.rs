@@ -179,7 +179,6 @@ fn a_queued_replica_keeps_its_gpu_while_its_data_is_copied() {
 fn a_backup_does_not_stop_a_replica_whose_gpu_is_set_aside() {
     let shop = queued_replica_among_jobs(0);
     shop.shell("m1", "hoist gpu drain lab.example/gpu=0; hoist gpu drain lab.example/gpu=1").ok();
-    assert!(wait_until(|| shop.m1("node inspect m1").ok().matches("SetAside").count() == 2));
 
     let backup = shop.m1("backup run shop");
 

@@ -17,7 +17,7 @@ pub enum BackupError {
     Restic { command: String, why: String },
     #[error("the target has not answered for {}", format_duration(*.0))]
     SilentTarget(Duration),
-    #[error("the job was given up, or the daemon was restarted")]
+    #[error("the daemon was restarted, or has given the work up; it has changed no data, so try again")]
     SessionLost,
     #[error("cannot freeze its containers, which mode: stop and mode: live do not need")]
     Freeze(#[source] EngineError),

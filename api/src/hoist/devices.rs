@@ -1,6 +1,7 @@
 //! `/hoist/v1/devices`
 
 mod nodes;
+mod recorded;
 
 use std::os::unix::fs::MetadataExt;
 
@@ -15,6 +16,7 @@ use hoist_device::{InventoryDevice, InventoryKind};
 use hoist_proto::spec::{DeviceMetrics, DeviceProcess};
 use hoist_toolbox::blocking;
 
+use self::recorded::RecordedDevices;
 use crate::{
     ApiState,
     body::JsonBody,
@@ -159,14 +161,23 @@ pub async fn set_aside(
     JsonBody(one): JsonBody<DeviceSelectionBody>,
 ) -> Result<Response, ApiError> {
     check_may_drain(&state, &peer)?;
-    if let Some(answer) = elsewhere(&state, &params, "/hoist/v1/devices/aside", &one).await? {
-        return Ok(answer);
+    let record = RecordedDevices::of(&state, &params)?;
+
+    let answer = match elsewhere(&state, &params, "/hoist/v1/devices/aside", &one).await? {
+        Some(answer) => answer,
+        None => {
+            let DeviceSelectionBody { kind, name, reason } = one.clone();
+            let reason = if reason.is_empty() { "by command".to_owned() } else { reason };
+            let devices = state.engine.devices().clone();
+            blocking(move || devices.set_aside(&kind, &name, &reason)).await?;
+            StatusCode::NO_CONTENT.into_response()
+        }
+    };
+
+    if let Some(record) = record.filter(|_| answer.status().is_success()) {
+        record.await_set_aside(&one).await;
     }
-    let reason = if one.reason.is_empty() { "by command".to_owned() } else { one.reason };
-    let devices = state.engine.devices().clone();
-    let work = move || devices.set_aside(&one.kind, &one.name, &reason);
-    blocking(work).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    Ok(answer)
 }
 
 pub async fn take_back(

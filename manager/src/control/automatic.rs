@@ -6,8 +6,9 @@ use hoist_proto::{
     id::ServiceId,
     spec::{Job, Node, RevisionCause, SeenImageState, Service, ServiceMode, TaskImage, UpdateState, UpdateStatus},
 };
+use hoist_store::Tx;
 
-use super::{ControlApi, ControlError, limits, notifications::change_automation, operations::resume_dependencies};
+use super::{ControlApi, ControlError, limits, notifications::change_automation, operations::resume};
 use crate::{
     hash::spec_hash,
     jobs, revisions,
@@ -86,7 +87,7 @@ impl ControlApi {
                 return Ok(());
             }
             if !is_asleep {
-                resume_dependencies(tx, there)?;
+                resume(tx, there)?;
             }
 
             let change = |service: &mut Service| {
@@ -99,6 +100,13 @@ impl ControlApi {
             Ok(tx.modify::<Service>(id, change)?)
         });
         update.await
+    }
+
+    /// Tries again to start a service that has woken up, and whatever it depends on.
+    #[hoist_toolbox::boxed]
+    pub async fn retry_wake_up(&self, id: &ServiceId) -> Result<(), ControlError> {
+        let retry = |tx: &mut Tx<'_>| tx.services().get(id).cloned().map_or(Ok(()), |service| resume(tx, service));
+        self.inner.store.update(retry).await
     }
 
     /// Returns the nodes on which a waiting job may start, those whose jobs end soonest first.

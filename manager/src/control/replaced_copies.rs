@@ -147,4 +147,24 @@ mod tests {
         let replaced = world.store.view(|tables| tables.volumes().named("data").unwrap().replaced_on.clone());
         assert_eq!(replaced, std::slice::from_ref(lost));
     }
+
+    #[tokio::test]
+    async fn a_rejoined_machine_sets_its_replaced_copy_aside_also_after_the_restored_one_has_moved() {
+        let world = TestControlPlane::new(2).await;
+        let ids: Vec<NodeId> = world.store.view(|tables| tables.nodes().iter().map(|node| node.id.clone()).collect());
+        let [rejoined, holder] = &ids[..] else { unreachable!() };
+        let removed = NodeId::random();
+
+        let rejoin = |tx: &mut Tx<'_>| {
+            tx.put(ClusterVolume { replaced_on: vec![removed.clone()], ..noted("data".into(), None, holder) })?;
+            inventory::inherit(tx, rejoined, &removed)?;
+            inventory::record(tx, rejoined, &["data".to_owned()], InventoryOccasion::Registration)
+        };
+        world.store.update(rejoin).await.unwrap();
+
+        world.store.view(|tables| {
+            assert_eq!(Vec::from_iter(inventory::holders(tables, "data")), [holder]);
+            assert_eq!(tables.volumes().named("data").unwrap().replaced_on, std::slice::from_ref(rejoined));
+        });
+    }
 }

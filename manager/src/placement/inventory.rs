@@ -149,10 +149,16 @@ pub(crate) fn adopt_replacements(tx: &mut Tx<'_>, name: &str) -> Result<(), Stor
 
 /// Lets a rejoined machine take the place of its former node. Its list of volumes then shows which of them have vanished.
 pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId) -> Result<(), StoreError> {
-    let inherited = tx.volumes().iter().filter(|volume| volume.nodes.contains(former));
+    // After a move, only the list of replaced copies still names the former node.
+    let mentions_former = |volume: &ClusterVolume| {
+        volume.nodes.iter().chain(&volume.replaced_on).chain(&volume.foreign_on).any(|other| other == former)
+    };
+    let inherited = tx.volumes().iter().filter(|volume| mentions_former(volume));
     for id in inherited.map(|volume| volume.id.clone()).collect::<Vec<_>>() {
         tx.modify::<ClusterVolume>(&id, |volume| {
-            volume.nodes.retain(|other| other != node);
+            if volume.nodes.contains(former) {
+                volume.nodes.retain(|other| other != node);
+            }
             let mentions = volume.nodes.iter_mut().chain(&mut volume.replaced_on).chain(&mut volume.foreign_on);
             mentions.filter(|other| *other == former).for_each(|other| *other = node.clone());
         })?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hoist_proto::spec::{Constraint, Node, Task};
+use hoist_proto::spec::{Constraint, Node, PartitionSpec, Task};
 use hoist_store::Tables;
 
 /// Separates the alternatives of a constraint, of which a node must meet one.
@@ -18,7 +18,11 @@ pub(crate) fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> 
 
 /// Returns whether a node is in the partition of a task, if that is subject to the queue.
 pub(crate) fn is_in_partition(tables: &Tables, task: &Task, node: &Arc<Node>) -> bool {
-    let Some(settings) = &task.spec.queue else { return true };
-    let partition = tables.queue().and_then(|queue| queue.spec.partition(settings.partition.as_deref()));
-    partition.is_none_or(|partition| members(std::slice::from_ref(node), &partition.constraints)[0])
+    partition_of(tables, task).is_none_or(|partition| members(std::slice::from_ref(node), &partition.constraints)[0])
+}
+
+/// Returns the partition of a task, if it is subject to the queue and that has partitions.
+pub(super) fn partition_of<'a>(tables: &'a Tables, task: &Task) -> Option<&'a PartitionSpec> {
+    let settings = task.spec.queue.as_ref()?;
+    tables.queue()?.spec.partition(settings.partition.as_deref())
 }

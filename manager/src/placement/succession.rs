@@ -4,12 +4,18 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::NodeId,
-    spec::{ClaimScope, Node, Service, ServiceLifecycle, ServiceMode, Task, TaskState, WrittenData},
+    label,
+    spec::{
+        Availability, ClaimScope, Node, NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskState, WrittenData,
+    },
 };
-use hoist_scheduler::{ReturnTo, SchedulerSnapshot, TaskRequirements, fits, set_aside_device};
+use hoist_scheduler::{NoSuitableNode, ReturnTo, SchedulerSnapshot, TaskRequirements, fits, set_aside_device};
 use hoist_store::Tables;
 
-use super::{AffinityResolver, NodeAffinity, awaited, data, partitions::is_in_partition};
+use super::{
+    AffinityResolver, NodeAffinity, awaited, data,
+    partitions::{is_in_partition, partition_of},
+};
 use crate::tasks::{is_lost, is_surplus, may_be_running, new_task, node_name};
 
 /// Refuses a change that would stop a task and leave its successor without a node, because of where its data is.
@@ -65,7 +71,13 @@ fn why_no_place(
     let mut suitable: Vec<&Arc<Node>> = nodes.iter().filter_map(|id| tables.nodes().get(id)).collect();
     suitable.retain(|node| fits(&TaskRequirements::of(successor).without_devices(), node));
     if suitable.is_empty() {
-        return Some(format!("{place}, where it could not start ({ways})"));
+        let availability = nodes.first().and_then(|id| tables.nodes().get(id)).map(|node| node.spec.availability);
+        return Some(match availability {
+            Some(Availability::Pause) => {
+                format!("{place}, where it could not start until that node is no longer paused")
+            }
+            _ => format!("{place}, where it could not start ({ways})"),
+        });
     }
 
     // With the same request, a task takes over what its predecessor had, whatever has become of the node's partition.
@@ -86,8 +98,38 @@ fn why_no_place(
         return Some(format!("{place}, which has too few free CPUs or too little free memory for its new reservation"));
     }
 
+    if let Some(why) = why_devices_stay_taken(tables, before, successor) {
+        return Some(format!(
+            "{place}, where other services have the devices that it needs, or they are set aside ({why})"
+        ));
+    }
+
     let why = why_device_is_withheld(tables, before).filter(|_| !finds_other_devices(tables, before, successor))?;
     Some(format!("{place}, where no other device is free, and {why}; return the device, or stop the service first"))
+}
+
+/// Returns why a task that requests other devices than its predecessor would not get them even if all jobs ended.
+fn why_devices_stay_taken(tables: &Tables, before: &Task, successor: &Task) -> Option<NoSuitableNode> {
+    let requests = |task: &Task| task.spec.container.resources.all_requests();
+    let node = tables.nodes().get(before.node.as_ref()?).filter(|node| node.status.state == NodeState::Ready)?;
+    if requests(successor).is_empty() || requests(successor) == requests(before) {
+        return None;
+    }
+
+    // The same change may make the other tasks of its project smaller.
+    let may_preempt = partition_of(tables, successor).is_some_and(|partition| partition.preempt);
+    let may_end = |task: &Task| {
+        task.id == before.id
+            || task.project.is_some() && task.project == before.project
+            || task.spec.container.labels.contains_key(label::JOB)
+            || may_preempt && task.spec.queue.is_some()
+    };
+
+    let mut snapshot = SchedulerSnapshot::of(tables);
+    for task in tables.active_tasks_on(&node.id).filter(|task| may_end(task)) {
+        snapshot.apply_task_change(&task.id, None);
+    }
+    snapshot.place_again(successor, &node.id, ReturnTo::PausedOrDrained).err()
 }
 
 /// Returns whether two tasks ask the queue and the scheduler for the same.

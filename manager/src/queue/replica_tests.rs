@@ -12,7 +12,7 @@ use hoist_scheduler::holds_devices;
 use super::tests::{JobQueueFixture, caller, job};
 use crate::{
     placement::inventory::{self, InventoryOccasion},
-    testing::{exited, next_successful_status},
+    testing::{exited, gpus_of, next_successful_status},
 };
 
 fn service(image: &str, replicas: u32) -> String {
@@ -334,6 +334,27 @@ async fn a_change_is_refused_if_the_replica_could_not_start_beside_its_volume() 
     lab.change_first_node(|node| node.description.devices[0].devices[0].set_aside = Some("by hand".into())).await;
     let refusal = lab.refusal(&model("two", 1, "all")).await;
     assert!(refusal.contains("no other device is free, and its device lab.example/gpu=0 is set aside"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_replica_may_wait_for_the_devices_of_jobs_but_not_for_one_that_is_set_aside() {
+    let lab = JobQueueFixture::with_model().await;
+    let set_second_device = async |set_aside: Option<String>| {
+        let mut kind = gpus_of("lab.example/gpu", 2);
+        kind.devices[1].set_aside = set_aside;
+        lab.change_first_node(|node| node.description.devices = vec![kind]).await;
+    };
+
+    set_second_device(Some("by hand".into())).await;
+    let refusal = lab.refusal(&model("one", 2, "small")).await;
+    assert!(refusal.contains("or they are set aside"), "{refusal}");
+
+    set_second_device(None).await;
+    lab.submit("ann", job("short", 1)).await;
+    lab.run().await;
+    lab.up(&model("one", 2, "small")).await;
+    lab.finish("2", 0).await;
+    assert_eq!((lab.open(), lab.serving()), (vec!["3 demo_llm.1 running".to_owned()], 1));
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use super::owners::RouteOwner;
 pub(crate) enum ConflictKind {
     #[error(
         "{address} is already routed to service {owner}; if that one has left the file, up --remove-orphans removes it; if \
-         you have renamed its project, run \"hoist compose -p OLDNAME down\""
+         you have renamed its project's directory, add \"name: OLDNAME\" to the compose file to keep the project and its volumes"
     )]
     Taken { address: String, owner: String },
     #[error(

@@ -320,6 +320,12 @@ impl Tables {
         wanted.peek().is_some() && wanted.all(|task| task.status.state.is_final() && task.status.interrupted)
     }
 
+    /// Returns whether no task of a service could start its container, and nothing has taken their place.
+    pub fn was_rejected(&self, service: &ServiceId) -> bool {
+        let mut wanted = self.tasks_of(service).filter(|task| task.desired <= TaskState::Running).peekable();
+        wanted.peek().is_some() && wanted.all(|task| task.status.state == TaskState::Rejected)
+    }
+
     pub fn backup_reports(&self) -> &Table<BackupReport> {
         &self.backup_reports
     }

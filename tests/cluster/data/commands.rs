@@ -517,6 +517,28 @@ fn a_request_wakes_a_service_that_a_power_cut_has_stopped() {
 }
 
 #[test]
+fn a_request_wakes_a_service_whose_last_wake_up_has_failed() {
+    let shop = one_machine(&serde_json::json!({}));
+    let database =
+        "db: {image: busybox, init: true, command: sh -c 'touch /db/rows; exec sleep 1000', volumes: ['./db:/db']}";
+    let file = SLEEPING_YAML.replace("idle: 1s", "idle: 1h").replace("[/site]", "['./site:/site']");
+    shop.up(&format!("{file}    depends_on: [db]\n  {database}")).ok();
+    shop.shell("m1", GET_STARTS).ok();
+
+    for (directory, service) in [("db", "db"), ("site", "web")] {
+        shop.lab(&["kill", "m1"]).ok();
+        shop.lab(&["start", "m1"]).ok();
+        shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
+
+        shop.shell("m1", &format!("mv {directory} away; {} || true", GET_STARTS.replace("-m 50", "-m 2"))).ok();
+        let has_failed = || shop.m1(&format!("compose ps -a {service}")).stdout.contains("Exited (125)");
+        assert!(wait_until(has_failed), "{}", shop.m1("compose ps -a").stdout);
+
+        shop.shell("m1", &format!("mv away {directory}; {GET_STARTS}")).ok();
+    }
+}
+
+#[test]
 fn a_prune_keeps_the_anonymous_volume_of_a_mistyped_mount() {
     let shop = one_machine(&serde_json::json!({}));
     let file = SLEEPING_YAML.replace("idle: 1s", "idle: 1h");

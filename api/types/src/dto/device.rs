@@ -87,7 +87,7 @@ pub struct DeviceHolderEntry {
 }
 
 /// The body of the requests that set a device aside and return it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceSelectionBody {
     pub kind: String,

@@ -372,7 +372,7 @@ impl<'a> Migration<'a> {
         }
         if !kept.is_empty() {
             problems.push(format!(
-                "Hoist's copies have whatever its containers wrote meanwhile; before the next attempt, remove them: hoist volume rm {}",
+                "Hoist's copies have whatever its containers wrote meanwhile; before the next attempt, remove those containers, and then the copies: hoist volume rm {}",
                 kept.join(" ")
             ));
         }

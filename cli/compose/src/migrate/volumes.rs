@@ -77,7 +77,10 @@ impl PlannedVolume {
     pub fn decide(&mut self, source: &SourceEngine, hoist: &Inventory, sizes: &VolumeMeasureResponse, same_ids: bool) {
         let (ours, engine) = (self.counterpart(hoist), source.name);
         let conflict = |ours: &Volume| {
-            format!("Hoist has other data in this volume; to replace it, run \"hoist volume rm {}\" first", ours.name)
+            format!(
+                "Hoist has other data in this volume; to replace it, remove its containers and run \"hoist volume rm {}\" first",
+                ours.name
+            )
         };
         if self.volume.driver != "local" {
             return self.step.decide(Action::Blocked, format!("the driver {} is not supported", self.volume.driver));

@@ -151,10 +151,12 @@ impl Workload {
         }
         let mut mounts = self.containers.iter().flat_map(inventory::volume_mounts);
         let loaded = mounts.any(|mount| inventory::is_anonymous(&mount.name)).then(load);
-        if states.is_empty() {
+        // An interrupted move leaves containers that have never run.
+        if states.iter().all(|state| *state == "created") {
             let directory = projects::working_dir(&self.containers).unwrap_or("its directory");
             self.step.notes.push(format!("is stopped; start it with \"hoist up\" in {directory}"));
-        } else {
+        }
+        if !states.is_empty() {
             self.step.action = Action::Exists;
         }
         match loaded {

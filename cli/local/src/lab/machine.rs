@@ -84,7 +84,7 @@ pub fn clear_run_root(place: &LabPaths, node: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns all processes of a machine: those in its network, and their children.
+/// Returns all processes of a machine: those in its network, its helpers, and their children.
 fn processes(place: &LabPaths, node: &str) -> io::Result<Vec<i32>> {
     let mut all = place.lab().processes(node)?;
     let roots = [place.data_root(node), place.run_root(node)].map(|root| root.to_string_lossy().into_owned());
@@ -92,8 +92,7 @@ fn processes(place: &LabPaths, node: &str) -> io::Result<Vec<i32>> {
     for entry in fs_err::read_dir("/proc")? {
         let entry = entry?;
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-        let ours = command_line(pid).iter().any(|word| roots.iter().any(|root| word.contains(&format!("{root}/"))));
-        if ours && !all.contains(&pid) {
+        if is_helper_in(&command_line(pid), &roots) && !all.contains(&pid) {
             all.push(pid);
         } else if let Some(parent) = parent(pid) {
             others.push((pid, parent));
@@ -113,6 +112,13 @@ fn processes(place: &LabPaths, node: &str) -> io::Result<Vec<i32>> {
     let me = i32::try_from(std::process::id()).unwrap_or(0);
     all.retain(|pid| *pid != me && *pid > 1);
     Ok(all)
+}
+
+/// Returns whether this is the command line of a daemon's helper with these roots. A user's program that reads the
+/// machine's log names them too.
+fn is_helper_in(words: &[String], roots: &[String]) -> bool {
+    let is_helper = words.first().is_some_and(|program| program.starts_with("hoist-"));
+    is_helper && words.iter().any(|word| roots.iter().any(|root| word.contains(&format!("{root}/"))))
 }
 
 fn command_line(pid: i32) -> Vec<String> {

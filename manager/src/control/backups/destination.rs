@@ -77,7 +77,9 @@ pub(super) fn owner_tasks<'a>(tables: &'a Tables, part: &BackupPart) -> Vec<&'a 
 
 /// Returns the node on which a part's data is now, or is expected.
 pub(super) fn present_node<'a>(tables: &'a Tables, part: &BackupPart) -> Option<&'a NodeId> {
-    let holder = inventory::holders(tables, &part.source).next_back().filter(|_| is_single_volume(part));
+    // If the copy in use is lost, the others are ones that were left behind.
+    let has_one_holder = is_single_volume(part) && claims::lost_volume(tables, &part.source).is_none();
+    let holder = inventory::holders(tables, &part.source).next_back().filter(|_| has_one_holder);
     let claimed = || part.owners.iter().find_map(|owner| claim_of(tables, part, owner)).map(|record| &record.node);
     let placed = || owner_tasks(tables, part).into_iter().find(|task| task.slot != 0)?.node.as_ref();
     holder.or_else(claimed).or_else(placed).filter(|node| tables.nodes().get(node).is_some())

@@ -377,14 +377,16 @@ fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Starts those dependencies of a service that a reboot has stopped. One that a user has stopped stays so.
-pub(in crate::control) fn resume_dependencies(tx: &mut Tx<'_>, service: Arc<Service>) -> Result<(), ControlError> {
+/// Starts a service and its dependencies, as far as a reboot has stopped them or they could not start. One that a user has
+/// stopped, or that has exited by itself, stays so.
+pub(in crate::control) fn resume(tx: &mut Tx<'_>, service: Arc<Service>) -> Result<(), ControlError> {
     let mut services = vec![service];
     add_dependencies(tx, &mut services);
 
-    for dependency in &services[1..] {
-        if dependency.spec.lifecycle == ServiceLifecycle::Running && tx.was_interrupted(&dependency.id) {
-            start(tx, dependency)?;
+    for service in services.iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Running) {
+        if tx.was_interrupted(&service.id) || tx.was_rejected(&service.id) {
+            tracing::info!(service = service.spec.name, "a service that can sleep needs this one, so it starts again");
+            start(tx, service)?;
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ use hoist_proto::spec::ProjectEvent;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
-pub(super) use self::{halt::RunningStarts, lifecycle::resume_dependencies};
+pub(super) use self::{halt::RunningStarts, lifecycle::resume};
 use super::{ControlApi, ControlError, EventStream, watch::OperationFailure, watch::ProgressWatcher};
 
 /// How many lines may wait for a slow client before the request has to wait as well.
