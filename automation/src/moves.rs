@@ -16,7 +16,8 @@ use hoist_proto::{
     clock::is_within,
     id::NodeId,
     spec::{
-        Automation, Availability, ClusterVolume, FailedMove, Node, VolumeFacts, VolumeMove, VolumeStep, VolumeStepError,
+        Automation, Availability, ClusterClaim, ClusterVolume, FailedMove, Node, VolumeFacts, VolumeMove, VolumeStep,
+        VolumeStepError,
     },
 };
 use hoist_toolbox::chain;
@@ -33,7 +34,11 @@ pub(crate) async fn run(leader: &Leader) {
 
 async fn set_replaced_copies_aside(leader: &Leader) {
     loop {
-        leader.wait_for(|volume: &ClusterVolume| !volume.replaced_on.is_empty()).await;
+        tokio::select! {
+            () = leader.wait_for(|volume: &ClusterVolume| !volume.replaced_on.is_empty()) => {}
+            () = leader.wait_for(ClusterClaim::has_left_anonymous_volume) => {}
+        }
+
         for (name, node) in leader.control.replaced_copies() {
             if let Err(error) = leader.control.set_copy_aside(&name, &node, leader).await {
                 tracing::warn!(volume = name, %node, error = chain(&error), "cannot set a replaced copy aside");

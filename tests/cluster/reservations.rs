@@ -188,6 +188,23 @@ fn a_backup_does_not_stop_a_replica_whose_gpu_is_set_aside() {
 }
 
 #[test]
+fn a_service_leaves_a_gpu_that_is_set_aside_when_it_crashes_and_is_not_restarted_on_it() {
+    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": 2 } } });
+    let shop = ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "0"]));
+    let file = QUEUED_YAML.replace("    x-hoist-backup: {to: offsite, mode: stop}\n", "    restart: unless-stopped\n");
+    shop.up(&file).ok();
+    shop.m1("up -d --wait").ok();
+    let starts = || shop.m1("compose exec -T model cat /data/starts").stdout.lines().count();
+    shop.m1("gpu drain lab.example/gpu=0").ok();
+
+    assert!(shop.m1("compose restart").fails(1).contains("keeps running"));
+    assert_eq!(starts(), 1);
+
+    shop.m1("compose exec -T model killall sleep");
+    assert!(wait_until(|| starts() == 2), "{}", shop.m1("service ps shop_model").stdout);
+}
+
+#[test]
 fn a_queued_replica_moves_only_when_the_target_has_a_gpu_for_it() {
     let shop = queued_replica_among_jobs(2);
     shop.write("queue.yaml", "partitions: [{name: main, constraints: [node.hostname != w2]}]");
@@ -201,6 +218,11 @@ fn a_queued_replica_moves_only_when_the_target_has_a_gpu_for_it() {
     assert!(wait_until(|| running_jobs(&shop).len() == 4));
     assert!(shop.m1("volume move shop_data w1").fails(1).contains("could not start there"));
     assert!(shop.m1("volume move shop_data w2").fails(1).contains("not in its partition"));
+
+    let course = "{name: course, constraints: [node.hostname == w2], users: [dan], from: 2020-01-01T00:00:00Z, until: 2999-01-01T00:00:00Z}";
+    shop.write("queue.yaml", &format!("reservations: [{course}]"));
+    shop.m1("queue rules queue.yaml").ok();
+    assert!(shop.m1("volume move shop_data w2").fails(1).contains("reservation course"));
 
     for availability in ["pause", "drain"] {
         shop.shell("m1", &format!("hoist node update --availability {availability} m1; hoist backup run shop")).ok();

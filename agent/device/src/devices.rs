@@ -197,6 +197,18 @@ impl DeviceManager {
         choose(&state.inventory, &mut DeviceLedger::default(), "", requests, &[], &str::to_owned).map(drop)
     }
 
+    /// Checks that `holder` would get devices again if it gave its own up now.
+    ///
+    /// # Errors
+    /// The same as for [`claim`](Self::claim).
+    pub fn check_next_claim(&self, holder: &str, requests: &[DeviceRequest], previous: &[Assigned]) -> Result<()> {
+        let state = self.state();
+        let mut ledger = self.books().ledger.clone();
+        ledger.release(holder);
+
+        choose(&state.inventory, &mut ledger, holder, requests, previous, &str::to_owned).map(drop)
+    }
+
     /// Updates the list of NVIDIA's GPUs if a request may refer to them; returns whether one does.
     fn refresh_nvidia_if_needed(&self, requests: &[DeviceRequest]) -> bool {
         let wanted = self.inner.hardware && requests.iter().any(may_be_nvidia);

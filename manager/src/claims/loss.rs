@@ -8,7 +8,7 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::on_source;
+use super::{of_slot, on_source};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LostData {
@@ -50,6 +50,18 @@ pub(crate) fn is_outdated(tables: &Tables, volume: &str, node: &NodeId) -> bool 
 
     record.replaced_on.contains(node)
         || record.generations.iter().any(|(other, generation)| *generation > own && counts(other))
+}
+
+/// Returns the anonymous volumes of a claim that were restored on another node since, under the same names.
+pub(crate) fn replaced_anonymous_volumes<'a>(tables: &Tables, record: &'a ClusterClaim) -> Vec<&'a String> {
+    let current = of_slot(tables, &record.claim.owner).filter(|_| record.standing == ClaimStanding::LeftBehind);
+    let Some(current) = current.filter(|current| current.claim.generation > record.claim.generation) else {
+        return Vec::new();
+    };
+
+    let anonymous = record.claim.all_data().filter(|data| data.kind == DataKind::AnonymousVolume);
+    let names = anonymous.map(|data| &data.source);
+    names.filter(|name| current.claim.all_data().any(|data| data.source == **name)).collect()
 }
 
 /// Returns the loss of a claim's data, if it has gone with its node or from it.

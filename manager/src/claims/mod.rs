@@ -16,7 +16,7 @@ use hoist_proto::{
 };
 use hoist_store::{RecordIndex, Tables};
 
-pub(crate) use loss::{LostData, is_outdated, lost_volume, lost_with_node};
+pub(crate) use loss::{LostData, is_outdated, lost_volume, lost_with_node, replaced_anonymous_volumes};
 pub(crate) use mounted::{
     MountChange, anonymous_volumes, fill_in, kept_data, kept_data_of, mount_change, mounted_paths, writes_alone,
 };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hoist_proto::{
+    clock::Timestamp,
     id::{NodeId, TaskId},
     label,
     protocol::Protocol,
@@ -16,13 +17,14 @@ use hoist_store::{Tables, Tx};
 
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
+    jobs::replicas,
     placement::{awaited, checkpoints, inventory, moves, partitions},
     protocol_version,
     tasks::{new_task, node_name},
 };
 
 /// Returns the move of a volume to a node, or why there can be none.
-fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, String> {
+fn plan(tables: &Tables, name: &str, to: &Arc<Node>, now: Timestamp) -> Result<VolumeMove, String> {
     protocol_version::require(tables, Protocol::MOVES_AND_BACKUPS, "moving volumes")?;
     if moves::move_of(tables, name).is_some() {
         return Err("its last move is not finished yet".into());
@@ -65,6 +67,12 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>) -> Result<VolumeMove, Strin
 
             if !partitions::is_in_partition(tables, &task, to) {
                 return Err(format!("service {} mounts it, and that node is not in its partition", spec.name));
+            }
+            if let Some(reservation) = replicas::excluding_reservation(tables, &task, to, now) {
+                let service = &spec.name;
+                return Err(format!(
+                    "service {service} mounts it, and reservation {reservation} keeps that node for others"
+                ));
             }
 
             let mut users = tables.tasks_of(&service.id).filter(|task| task.node.as_ref() == Some(&from.id));
@@ -127,7 +135,7 @@ impl ControlApi {
         let update = self.inner.store.update(|tx| {
             let refused =
                 |why| ControlError::Refused(format!("cannot move volume {name} to node {}: {why}", to.display_name()));
-            let moving = plan(tx, name, &to).map_err(refused)?;
+            let moving = plan(tx, name, &to, tx.now()).map_err(refused)?;
             change_automation(tx, |automation| {
                 automation.failed_moves.retain(|volume, _| !moving.volumes.contains(volume));
                 automation.moves.insert(id.clone(), moving);
@@ -167,6 +175,7 @@ impl ControlApi {
     /// Returns the volumes that are to leave drained nodes, each with the nodes that could take it. Of those that move
     /// together, there is only the first.
     pub fn volumes_to_drain(&self) -> Vec<(String, Vec<Node>)> {
+        let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
             let is_drained =
                 |node: &Node| node.spec.availability == Availability::Drain && node.status.state == NodeState::Ready;
@@ -183,10 +192,9 @@ impl ControlApi {
                     && group
                         .iter()
                         .all(|name| moves::move_of(tables, name).is_none() && !checkpoints::covers(tables, name));
-                let takers = tables
-                    .nodes()
-                    .iter()
-                    .filter(|node| node.spec.availability == Availability::Active && plan(tables, name, node).is_ok());
+                let takers = tables.nodes().iter().filter(|node| {
+                    node.spec.availability == Availability::Active && plan(tables, name, node, now).is_ok()
+                });
                 (first == Some(name) && is_due).then(|| (name.clone(), takers.map(|node| (**node).clone()).collect()))
             };
             tables.volumes().iter().filter_map(|volume| leaving(volume)).collect()

@@ -34,6 +34,21 @@ fn replaced_by_restore(tables: &Tables, name: &str, node: &NodeId, generation: u
     former.into_iter().chain(removed).cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// Returns the anonymous volumes that a restore has replaced, each with a node that is back with its copy. They have no
+/// records of their own.
+fn replaced_anonymous_copies(tables: &Tables) -> Vec<(String, NodeId)> {
+    let is_ready = |id: &NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Ready);
+    let mut copies = Vec::new();
+
+    for record in tables.claims().iter().filter(|record| is_ready(&record.node)) {
+        let names = claims::replaced_anonymous_volumes(tables, record).into_iter();
+        let at_rest =
+            names.filter(|name| moves::move_of(tables, name).is_none() && moves::restore_of(tables, name).is_none());
+        copies.extend(at_rest.map(|name| (name.clone(), record.node.clone())));
+    }
+    copies
+}
+
 /// Records that a node has a volume that was restored there, so that tasks go there at once.
 pub(super) fn note_restored_volume(
     tx: &mut Tx<'_>,
@@ -84,9 +99,9 @@ impl ControlApi {
     pub fn replaced_copies(&self) -> Vec<(String, NodeId)> {
         self.inner.store.view(|tables| {
             let names = tables.volumes().iter().map(|volume| &volume.spec.name);
-            names
-                .flat_map(|name| inventory::replaced_copies(tables, name).map(|node| (name.clone(), node.clone())))
-                .collect()
+            let named = names
+                .flat_map(|name| inventory::replaced_copies(tables, name).map(|node| (name.clone(), node.clone())));
+            named.chain(replaced_anonymous_copies(tables)).collect()
         })
     }
 

@@ -3,19 +3,24 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_proto::{
+    clock::Timestamp,
     id::{JobId, NodeId},
     protocol::Protocol,
     spec::{
-        ContainerSpec, Job, JobResources, JobSpec, JobStatus, RecordMeta, ReplicaSlot, ServiceSpec, Task, TaskSpec,
-        TaskState,
+        ContainerSpec, Job, JobResources, JobSpec, JobStatus, Node, RecordMeta, ReplicaSlot, ReservationSpec,
+        ServiceSpec, Task, TaskSpec, TaskState,
     },
 };
 use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JobRequestError, QueuePassView, check, site, submit::next_numbers};
+use super::{JobRequestError, QueuePassView, check, owners, site, submit::next_numbers};
 use crate::{
-    placement::{AffinityResolver, NodeAffinity, partitions::is_in_partition, place_with_data, why_predecessor_stays},
+    placement::{
+        AffinityResolver, NodeAffinity,
+        partitions::{is_in_partition, members},
+        place_with_data, why_predecessor_stays,
+    },
     protocol_version,
     tasks::{PredecessorState, awaits_queue, node_name, predecessor},
 };
@@ -137,13 +142,37 @@ pub(crate) fn is_held_back(tables: &Tables, task: &Task) -> bool {
     matches!(AffinityResolver::default().find(tables, task), NodeAffinity::Waits(_))
 }
 
+/// Returns whether the queue's rules let a task onto a node.
+pub(crate) fn may_use(tables: &Tables, task: &Task, node: &Arc<Node>, now: Timestamp) -> bool {
+    is_in_partition(tables, task, node) && excluding_reservation(tables, task, node, now).is_none()
+}
+
+/// Returns the name of a reservation that keeps a task off a node. A replica has no end, so later ones count too.
+pub(crate) fn excluding_reservation<'a>(
+    tables: &'a Tables,
+    task: &Task,
+    node: &Arc<Node>,
+    now: Timestamp,
+) -> Option<&'a str> {
+    let rules = &tables.queue().filter(|_| task.spec.queue.is_some())?.spec;
+    let (user, spec) = request(tables, &task.spec);
+    let is_own = |reservation: &ReservationSpec| {
+        owners::with_members(tables, &reservation.users).contains(&user)
+            || spec.project.as_ref().is_some_and(|project| reservation.projects.contains(project))
+    };
+
+    let mut of_others = rules.reservations.iter().filter(|reservation| now < reservation.until && !is_own(reservation));
+    let found = of_others.find(|reservation| members(std::slice::from_ref(node), &reservation.constraints)[0]);
+    found.map(|reservation| reservation.name.as_str())
+}
+
 /// Returns a task with a place on the node to which its data has gone from `former`, if that has room now. A move has kept
 /// the room free, so the replica need not wait for its turn again.
-pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId) -> Option<Task> {
+pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId, now: Timestamp) -> Option<Task> {
     let NodeAffinity::Data { nodes, .. } = AffinityResolver::default().find(tables, task) else { return None };
     let candidates = candidate_nodes(tables, task).ok().filter(|_| !nodes.contains(former))?;
     let mut nodes = candidates.iter().filter_map(|id| tables.nodes().get(id));
-    let node = nodes.find(|node| is_in_partition(tables, task, node))?;
+    let node = nodes.find(|node| may_use(tables, task, node, now))?;
 
     let moved = Task { node: Some(node.id.clone()), ..task.clone() };
     let placed = SchedulerSnapshot::of(tables).place(&moved).ok()?;

@@ -81,7 +81,8 @@ impl QueuePassView {
     /// Builds the input with an entry for each of these runs, which are sorted by their labels.
     pub(crate) fn with_waiting(tables: &Tables, now: Timestamp, waiting: &[JobRun<'_>]) -> Self {
         let jobs = tables.job_index().running().chain(waiting.iter().map(|run| run.first));
-        let mut view = Self::without_jobs(tables, now, jobs.map(|job| &*job.spec), &awaited::placed(tables));
+        let stand_ins = awaited::placed(tables, |task, node| super::replicas::may_use(tables, task, node, now));
+        let mut view = Self::without_jobs(tables, now, jobs.map(|job| &*job.spec), &stand_ins);
 
         view.add_past_usage();
         view.add_jobs(tables, waiting);

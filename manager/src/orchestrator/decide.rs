@@ -7,7 +7,7 @@ use hoist_proto::{
     id::TaskId,
     spec::{Availability, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
 };
-use hoist_scheduler::faulty_device;
+use hoist_scheduler::{faulty_device, set_aside_device};
 use hoist_store::Tables;
 
 use super::{ReconcileDecision, ReconcileStep, handover, job, reaper, slot, update};
@@ -198,6 +198,10 @@ pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Opti
     }
     if faulty_device(task, node).is_some() {
         return Some("one of its devices is faulty");
+    }
+    // Its container can only have the devices with which it was created.
+    if task.status.is_restarting() && set_aside_device(task, node).is_some() {
+        return Some("it has exited, and one of its devices is set aside");
     }
     if placement::is_separated_from_companion(tables, task) {
         return Some("the container with which it shares namespaces or mounts is on another node");

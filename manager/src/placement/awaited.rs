@@ -13,8 +13,8 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     label,
     spec::{
-        Availability, ClaimOwner, JobState, MovePhase, NodeState, Resources, Service, ServiceLifecycle, ServiceMode,
-        ServiceSpec, Task, TaskState, UpdateState, VolumeMove,
+        Availability, ClaimOwner, JobState, MovePhase, Node, NodeState, Resources, Service, ServiceLifecycle,
+        ServiceMode, ServiceSpec, Task, TaskState, UpdateState, VolumeMove,
     },
 };
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
@@ -127,8 +127,9 @@ pub(super) fn has_room_to_grow(tables: &Tables, before: &Task, successor: &Task)
 
 /// Returns stand-ins for all that the queue has to leave to services, each with a node and the devices that are free there.
 ///
-/// A stand-in keeps its node even if jobs fill that now, so that it gets what becomes free.
-pub(crate) fn placed(tables: &Tables) -> Vec<Task> {
+/// A stand-in keeps its node even if jobs fill that now, so that it gets what becomes free. `may_use` tells whether the
+/// queue's rules let a replica onto a node.
+pub(crate) fn placed(tables: &Tables, may_use: impl Fn(&Task, &Arc<Node>) -> bool) -> Vec<Task> {
     let mut stand_ins = with_data(tables);
     let others = without_data(tables);
     let seeking = seeking_room(tables);
@@ -153,7 +154,7 @@ pub(crate) fn placed(tables: &Tables) -> Vec<Task> {
         }
     }
 
-    stand_ins.extend(ahead_of_jobs(tables, &mut snapshot, seeking));
+    stand_ins.extend(ahead_of_jobs(tables, &mut snapshot, seeking, may_use));
 
     for task in for_rollbacks(tables, &stand_ins) {
         let devices = snapshot.place(&task).map(|placed| placed.devices).unwrap_or_default();
@@ -203,7 +204,12 @@ fn awaits_target(tables: &Tables, task: &Task) -> bool {
 
 /// Returns a stand-in for each of these tasks that fits now, or that only jobs keep from a node. Small jobs would otherwise
 /// take each piece that becomes free there, and the task would never get enough at once.
-fn ahead_of_jobs(tables: &Tables, snapshot: &mut SchedulerSnapshot, seeking: Vec<(&Task, NodeAffinity)>) -> Vec<Task> {
+fn ahead_of_jobs(
+    tables: &Tables,
+    snapshot: &mut SchedulerSnapshot,
+    seeking: Vec<(&Task, NodeAffinity)>,
+    may_use: impl Fn(&Task, &Arc<Node>) -> bool,
+) -> Vec<Task> {
     if seeking.is_empty() {
         return Vec::new();
     }
@@ -218,7 +224,7 @@ fn ahead_of_jobs(tables: &Tables, snapshot: &mut SchedulerSnapshot, seeking: Vec
     for (task, affinity) in seeking {
         let nodes = match affinity {
             NodeAffinity::Anywhere if task.spec.queue.is_some() => {
-                let members = tables.nodes().iter().filter(|node| is_in_partition(tables, task, node));
+                let members = tables.nodes().iter().filter(|node| may_use(task, node));
                 members.map(|node| Some(node.id.clone())).collect()
             }
             NodeAffinity::Anywhere | NodeAffinity::Rather(_) => vec![slot_of(task).1.cloned()],

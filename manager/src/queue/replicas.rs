@@ -120,7 +120,7 @@ fn settle_running(
     let in_place = Task { node: Some(node.clone()), devices: allocation.devices.clone(), ..Task::clone(&task) };
     let is_usable = replicas::candidate_nodes(tx, &task).is_ok_and(|nodes| nodes.contains(node))
         && tx.nodes().get(node).is_some_and(|node| faulty_device(&in_place, node).is_none());
-    let placed = if is_usable { Some(in_place) } else { replicas::beside_moved_data(tx, &task, node) };
+    let placed = if is_usable { Some(in_place) } else { replicas::beside_moved_data(tx, &task, node, tx.now()) };
     let Some(placed) = placed else { return Ok(false) };
 
     let used = uses.total_usage(&allocation.task);

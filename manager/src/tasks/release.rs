@@ -217,10 +217,21 @@ fn has_outlived_rollback(tables: &Tables, service: &Service, dependency: &Servic
         && earlier.any(|task| task.status.state == TaskState::Running || is_unreachable(tables, task))
 }
 
+/// Whether a service that can sleep has a dependency that is still starting, such as its database after a reboot.
+fn wakes_with_dependency(tables: &Tables, service: &Service) -> bool {
+    let is_starting = |dependency: &ServiceDependency| {
+        let other = tables.services().named(&dependency.service);
+        other.is_some_and(|other| other.spec.lifecycle == ServiceLifecycle::Running)
+            && matches!(dependency_state(tables, dependency), DependencyState::Waiting(_))
+    };
+
+    service.spec.sleep_after.is_some() && waited_for(service).filter(|other| !is_migration(other)).any(is_starting)
+}
+
 /// Whether a release that has served starts tasks although a later one's dependency has failed, or its migration has
 /// not ended: it must still be able to wake up, to grow, and to leave a node that is lost.
 pub(crate) fn may_resume(tables: &Tables, service: &Service) -> bool {
-    if is_updating(service) || !outlasts_dependencies(service) {
+    if is_updating(service) || !outlasts_dependencies(service) || wakes_with_dependency(tables, service) {
         return false;
     }
 

@@ -385,6 +385,14 @@ pub fn mounted_disk(options: &BTreeMap<String, String>) -> Option<&str> {
     (is_local && !CLUSTER_FILE_SYSTEMS.contains(&file_system)).then_some(device)
 }
 
+impl ClusterClaim {
+    /// Returns whether its owner runs elsewhere now, and has left an anonymous volume on this claim's node.
+    pub fn has_left_anonymous_volume(&self) -> bool {
+        self.standing == ClaimStanding::LeftBehind
+            && self.claim.all_data().any(|data| data.kind == DataKind::AnonymousVolume)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

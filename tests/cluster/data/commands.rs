@@ -517,6 +517,38 @@ fn a_request_wakes_a_service_that_a_power_cut_has_stopped() {
 }
 
 #[test]
+fn a_service_that_wakes_after_a_failed_migration_waits_for_its_database() {
+    let shop = one_machine(&serde_json::json!({}));
+    let file = |release: u8| {
+        format!(
+            "
+services:
+  db:
+    {{image: busybox, init: true, command: sh -c 'sleep 2; exec httpd -f -h /etc',
+     healthcheck: {{test: 'wget -qO- 127.0.0.1/passwd', interval: 200ms, start_period: 1m}}}}
+  migrate: {{image: busybox, command: sh -c 'exit {release}'}}
+  web:
+    image: busybox
+    init: true
+    command: sh -c 'wget -O /tmp/starts db/passwd && exec httpd -f -h /tmp; echo {release}'
+    depends_on: {{db: {{condition: service_healthy}}, migrate: {{condition: service_completed_successfully}}}}
+    x-hoist-route: shop.test:80
+    x-hoist-scale: {{idle: 1h}}
+"
+        )
+    };
+    shop.up(&file(0)).ok();
+    shop.shell("m1", GET_STARTS).ok();
+    shop.up(&file(1)).fails(1);
+
+    shop.lab(&["kill", "m1"]).ok();
+    shop.lab(&["start", "m1"]).ok();
+
+    shop.wait_for("m1", "route ls --format {{.Ready}}", "asleep");
+    shop.shell("m1", GET_STARTS).ok();
+}
+
+#[test]
 fn a_request_wakes_a_service_whose_last_wake_up_has_failed() {
     let shop = one_machine(&serde_json::json!({}));
     let database =

@@ -83,6 +83,21 @@ fn the_restore_of_an_anonymous_volume_outlasts_an_older_snapshot() {
 }
 
 #[test]
+fn the_outdated_copy_of_an_anonymous_volume_is_renamed_when_its_node_returns() {
+    let shop = backed_up("'data:/data', /index");
+    restore_on_w2(&shop);
+    write_later_rows(&shop);
+
+    shop.lab(&["start", "w1"]).ok();
+
+    let volumes = || shop.at("w1", "volume ls -q").ok();
+    assert!(wait_until(|| volumes().matches("-replaced-").count() == 2), "{}", volumes());
+    assert!(wait_until(|| !shop.m1("compose data").ok().contains("left behind")));
+    shop.m1("volume move shop_data w1").ok();
+    assert_eq!(shop.rows(), "later\n");
+}
+
+#[test]
 fn a_restore_also_counts_if_its_machine_joins_again() {
     a_restore_outlasts_an_older_snapshot("'data:/data', /index", |shop| {
         shop.at("w2", "swarm leave --force").ok();

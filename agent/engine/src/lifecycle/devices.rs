@@ -26,6 +26,26 @@ impl EngineInner {
         Ok(blocking(move || devices.check(&requests)).await?)
     }
 
+    /// Refuses to restart a container that would not get its devices back, because one has been set aside.
+    pub(super) async fn check_devices_for_restart(&self, handle: &ContainerHandle) -> Result<()> {
+        let requests = handle.record().spec.resources.device_requests.clone();
+        if requests.is_empty() {
+            return Ok(());
+        }
+
+        let devices = self.options.devices.clone();
+        let id = handle.id.clone();
+        let previous = handle.cell().state.devices.clone();
+        let checked = blocking(move || devices.check_next_claim(id.as_str(), &requests, &previous)).await;
+
+        checked.map_err(|error| {
+            EngineError::Conflict(format!(
+                "the container keeps running, because it could not start again: {error}; return the device, or replace \
+                 the container, as \"hoist up -d --force-recreate\" does"
+            ))
+        })
+    }
+
     /// Reserves a container's devices and returns the changes that its spec needs. The assignment is saved before the
     /// container runs, so that the next engine knows it.
     pub(super) async fn claim_devices(

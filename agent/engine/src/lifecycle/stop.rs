@@ -208,6 +208,7 @@ impl EngineInner {
             status if status.is_up() => {
                 // What could not start again keeps running.
                 self.check_data(&handle.record()).await?;
+                self.check_devices_for_restart(&handle).await?;
 
                 handle.cell().stops_to_restart = true;
                 let stopped = self.stop_locked(&handle, options).await;
