@@ -136,6 +136,7 @@ fn shapes() -> Vec<JobShape> {
             all_memory: false,
             partition: 0,
             eligible: None,
+            ignores_later_bookings: false,
         }
     };
     JOB_MIX.iter().enumerate().map(shape).collect()

@@ -20,6 +20,9 @@ pub struct JobShape {
     /// The nodes on which the job may run, by their index in [`crate::NodeInventory`]; `None` means all nodes of the
     /// partition.
     pub eligible: Option<std::sync::Arc<Vec<bool>>>,
+    /// Whether only a reservation that has begun keeps the job off a node. A replica has no end, and cannot leave its
+    /// data, so a reservation weeks ahead would keep it from starting anywhere.
+    pub ignores_later_bookings: bool,
 }
 
 impl JobShape {

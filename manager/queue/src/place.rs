@@ -33,13 +33,14 @@ impl PlacementRules<'_> {
     /// Returns the resources that the job can use on a node.
     fn room<'l>(&self, lab: &'l NodeInventory, shape: &JobShape, place: usize) -> Option<Cow<'l, NodeCapacity>> {
         let node = lab.node(place);
+        let end = if shape.ignores_later_bookings { self.now.saturating_add(1) } else { self.end };
         let allowed = node.ready
             && self.members.get(place).copied().unwrap_or(false)
             && shape.eligible.as_ref().is_none_or(|eligible| eligible.get(place).copied().unwrap_or(false))
             && !self
                 .bookings
                 .iter()
-                .any(|booking| booking.excludes(self.account, self.now, self.end) && booking.nodes.contains(&place));
+                .any(|booking| booking.excludes(self.account, self.now, end) && booking.nodes.contains(&place));
         if !allowed {
             return None;
         }

@@ -69,6 +69,7 @@ fn shape(count: u32) -> JobShape {
         all_memory: false,
         partition: 0,
         eligible: None,
+        ignores_later_bookings: false,
     }
 }
 

@@ -68,8 +68,9 @@ fn plan(tables: &Tables, name: &str, to: &Arc<Node>, now: Timestamp) -> Result<V
             if !partitions::is_in_partition(tables, &task, to) {
                 return Err(format!("service {} mounts it, and that node is not in its partition", spec.name));
             }
-            if let Some(reservation) = replicas::excluding_reservation(tables, &task, to, now) {
+            if let Some(reservation) = replicas::reservations_for_others(tables, &task.spec, to, now).first() {
                 let service = &spec.name;
+                let reservation = &reservation.name;
                 return Err(format!(
                     "service {service} mounts it, and reservation {reservation} keeps that node for others"
                 ));

@@ -17,7 +17,8 @@ use hoist_store::{StoreError, Tables, Tx};
 use super::{JobRequestError, QueuePassView, check, owners, site, submit::next_numbers};
 use crate::{
     placement::{
-        AffinityResolver, NodeAffinity,
+        AffinityResolver, NodeAffinity, data,
+        inventory::DataNodes,
         partitions::{is_in_partition, members},
         place_with_data, why_predecessor_stays,
     },
@@ -48,6 +49,10 @@ pub(crate) fn check_service(
     }
     if check::devices(&mut spec).is_err() {
         return Err(refuse("a replica needs a number of devices instead of all, as in gpus: [{count: 1}]"));
+    }
+
+    if let Some(why) = why_reserved_for_others(tx, service) {
+        return Err(refuse(&why));
     }
 
     if let Some(rules) = tx.queue().map(|queue| &queue.spec) {
@@ -142,28 +147,47 @@ pub(crate) fn is_held_back(tables: &Tables, task: &Task) -> bool {
     matches!(AffinityResolver::default().find(tables, task), NodeAffinity::Waits(_))
 }
 
-/// Returns whether the queue's rules let a task onto a node.
+/// Returns whether the queue's rules let a task move to a node. A replica has no end, so later reservations count too.
 pub(crate) fn may_use(tables: &Tables, task: &Task, node: &Arc<Node>, now: Timestamp) -> bool {
-    is_in_partition(tables, task, node) && excluding_reservation(tables, task, node, now).is_none()
+    is_in_partition(tables, task, node) && reservations_for_others(tables, &task.spec, node, now).is_empty()
 }
 
-/// Returns the name of a reservation that keeps a task off a node. A replica has no end, so later ones count too.
-pub(crate) fn excluding_reservation<'a>(
+/// Returns the present and later reservations of a node that are not for a replica with this definition.
+pub(crate) fn reservations_for_others<'a>(
     tables: &'a Tables,
-    task: &Task,
+    task: &TaskSpec,
     node: &Arc<Node>,
     now: Timestamp,
-) -> Option<&'a str> {
-    let rules = &tables.queue().filter(|_| task.spec.queue.is_some())?.spec;
-    let (user, spec) = request(tables, &task.spec);
+) -> Vec<&'a ReservationSpec> {
+    let Some(queue) = tables.queue().filter(|_| task.queue.is_some()) else { return Vec::new() };
+    let (user, spec) = request(tables, task);
     let is_own = |reservation: &ReservationSpec| {
         owners::with_members(tables, &reservation.users).contains(&user)
             || spec.project.as_ref().is_some_and(|project| reservation.projects.contains(project))
     };
 
-    let mut of_others = rules.reservations.iter().filter(|reservation| now < reservation.until && !is_own(reservation));
-    let found = of_others.find(|reservation| members(std::slice::from_ref(node), &reservation.constraints)[0]);
-    found.map(|reservation| reservation.name.as_str())
+    let of_others =
+        queue.spec.reservations.iter().filter(|reservation| now < reservation.until && !is_own(reservation));
+    of_others.filter(|reservation| members(std::slice::from_ref(node), &reservation.constraints)[0]).collect()
+}
+
+/// Returns why a running replica would get no new turn beside its data, if a reservation has begun there.
+fn why_reserved_for_others(tx: &Tx<'_>, service: &ServiceSpec) -> Option<String> {
+    let tasks = tx.tasks_of(&tx.services().named(&service.name)?.id);
+    let mut running = tasks.filter(|task| task.desired <= TaskState::Running && !task.status.state.is_final());
+
+    running.find_map(|task| {
+        let data = data::tie(tx, task)?;
+        let node = tx.nodes().get(task.node.as_ref()?)?;
+        let reservations = reservations_for_others(tx, &service.task, node, tx.now());
+        let ReservationSpec { name, until, .. } = reservations.into_iter().find(|one| one.from <= tx.now())?;
+
+        Some(format!(
+            "this change needs a new turn in the queue, but its {data} is on node {}, which reservation {name} keeps for \
+             others until {until:.0}; make the change then",
+            node.display_name()
+        ))
+    })
 }
 
 /// Returns a task with a place on the node to which its data has gone from `former`, if that has room now. A move has kept
@@ -179,23 +203,21 @@ pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId, n
     Some(Task { devices: placed.devices, ..moved })
 }
 
-/// Returns those of a task's [`candidate_nodes`] that the queue may give it.
+/// Returns a task's [`candidate_nodes`], with the data that binds it to them, if any does.
 ///
 /// # Errors
-/// Says why there is none.
-pub(crate) fn nodes_in_partition(tables: &Tables, task: &Task) -> Result<BTreeSet<NodeId>, String> {
+/// Says why there is none, or why the queue may give it none of them.
+pub(crate) fn bound_nodes(tables: &Tables, task: &Task) -> Result<DataNodes, String> {
     let nodes = candidate_nodes(tables, task)?;
-    if nodes.iter().filter_map(|id| tables.nodes().get(id)).any(|node| is_in_partition(tables, task, node)) {
-        return Ok(nodes);
-    }
+    let NodeAffinity::Data { data, .. } = AffinityResolver::default().find(tables, task) else {
+        return Ok(DataNodes { nodes, volumes: Vec::new() });
+    };
 
-    match AffinityResolver::default().find(tables, task) {
-        NodeAffinity::Data { nodes, data } => {
-            let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
-            Err(format!("its {data} is on node {}, which is not in its partition", names.join(", ")))
-        }
-        _ => Ok(nodes),
+    if !nodes.iter().filter_map(|id| tables.nodes().get(id)).any(|node| is_in_partition(tables, task, node)) {
+        let names: Vec<String> = nodes.iter().map(|node| node_name(tables, node)).collect();
+        return Err(format!("its {data} is on node {}, which is not in its partition", names.join(", ")));
     }
+    Ok(DataNodes { nodes, volumes: vec![data.source] })
 }
 
 /// Returns the nodes on which the scheduler would place a task if they had room for it. The queue does not know about

@@ -308,6 +308,7 @@ impl QueuePassView {
             all_memory: spec.all_memory,
             partition,
             eligible: eligible.clone(),
+            ignores_later_bookings: spec.replica.is_some() && data.is_some_and(|data| !data.volumes.is_empty()),
         };
         Ok(*self.known.entry(shape.clone()).or_insert_with(|| {
             self.shapes.push(shape);

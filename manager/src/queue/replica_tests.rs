@@ -4,15 +4,16 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::spec::{
-    AccountSpec, Job, JobSpec, JobState, JobStatus, Node, NodeState, PartitionSpec, QueueSpec, Task, TaskState,
-    TaskStatus, UpOptions,
+    AccountSpec, Job, JobSpec, JobState, JobStatus, Node, NodeState, PartitionSpec, QueueSpec, ReservationSpec, Task,
+    TaskState, TaskStatus, UpOptions,
 };
 use hoist_scheduler::holds_devices;
 
 use super::tests::{JobQueueFixture, caller, job};
 use crate::{
+    jobs::replicas,
     placement::inventory::{self, InventoryOccasion},
-    testing::{exited, gpus_of, next_successful_status},
+    testing::{desired, exited, gpus_of, next_successful_status},
 };
 
 fn service(image: &str, replicas: u32) -> String {
@@ -368,4 +369,36 @@ async fn a_replica_whose_node_has_left_its_partition_takes_updates_and_says_why_
     lab.up(&model("two", 1, "small").replace("image:", "scale: 0, image:")).await;
     lab.up(&model("two", 1, "small")).await;
     assert!(lab.text().contains("volume demo_data is on node node1, which is not in its partition"), "{}", lab.text());
+}
+
+#[tokio::test]
+async fn a_reservation_keeps_a_replica_from_its_data_only_once_it_has_begun() {
+    let lab = JobQueueFixture::with_model().await;
+    let from = lab.world.store.clock().now() + jiff::SignedDuration::from_hours(500);
+    let course = ReservationSpec {
+        name: "course".into(),
+        constraints: vec!["node.hostname == node1".into()],
+        from,
+        until: from + jiff::SignedDuration::from_hours(24),
+        users: vec!["dan".into()],
+        projects: Vec::new(),
+    };
+    let rules = QueueSpec { reservations: vec![course], ..lab.control.queue_spec() };
+    lab.control.set_queue_spec(caller("root"), rules).await.unwrap();
+
+    lab.up(&model("one", 1, "all")).await;
+    assert_eq!((lab.open(), lab.serving()), (vec!["2 demo_llm.1 running".to_owned()], 1));
+
+    lab.world.clock.advance(Duration::from_hours(501));
+    let check = |partition: &str| {
+        let spec = desired(&model("one", 1, partition), &Default::default()).unwrap().services.remove(0).spec;
+        let before = lab.control.service("demo_llm").unwrap().spec.clone();
+        lab.world.store.update(move |tx| replicas::check_service(tx, &spec, Some(&before)))
+    };
+    check("all").await.unwrap();
+    assert!(check("small").await.unwrap_err().to_string().contains("which reservation course keeps for others"));
+
+    lab.up(&model("one", 1, "all").replace("image:", "scale: 0, image:")).await;
+    lab.up(&model("one", 1, "all")).await;
+    assert!(lab.text().contains("reserved for others"), "{}", lab.text());
 }

@@ -143,6 +143,7 @@ impl QueuePassView {
             all_memory: false,
             partition: 0,
             eligible: None,
+            ignores_later_bookings: false,
         };
         *self.known.entry(shape.clone()).or_insert_with(|| {
             self.shapes.push(shape);
@@ -193,8 +194,8 @@ fn wait_for_attempt(tables: &Tables, node: &NodeId) -> String {
 fn bound_nodes(tables: &Tables, job: &Job) -> (Option<DataNodes>, Option<String>) {
     if let Some(replica) = &job.spec.replica {
         let waiting = replicas::waiting_task(tables, replica).filter(|_| job.status.state == JobState::Pending);
-        return match waiting.map(|task| replicas::nodes_in_partition(tables, task)) {
-            Some(Ok(nodes)) => (Some(DataNodes { nodes, volumes: Vec::new() }), None),
+        return match waiting.map(|task| replicas::bound_nodes(tables, task)) {
+            Some(Ok(nodes)) => (Some(nodes), None),
             Some(Err(why)) => (None, Some(why)),
             None => (None, None),
         };
