@@ -225,3 +225,63 @@ volumes: {data: {x-hoist-move: on-drain}}")
     shop.lab(&["kill", "w1"]).ok();
     assert!(wait_until(|| shop.nodes_of("shop_web") == ["m1"]));
 }
+
+/// Starts a project on `m1` alone, and only then a cluster.
+fn project_from_before_the_cluster() -> ShopLab {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "3", "--workers", "0", "--no-swarm"]));
+    shop.m1("backup target add offsite $PWD/offsite").ok();
+    shop.up("
+x-common: &common {image: busybox, init: true, restart: unless-stopped}
+services:
+  db: {<<: *common, command: httpd -f -h /data, volumes: ['data:/data'], x-hoist-backup: {to: offsite}}
+  migrate: {image: busybox, command: sh -c 'echo migrated >>/data/rows', volumes: ['data:/data']}
+  web:
+    <<: *common
+    command: sleep 1000
+    scale: 2
+    depends_on: {db: {condition: service_started}, migrate: {condition: service_completed_successfully}}
+volumes: {data: {x-hoist-move: on-drain}}
+")
+        .ok();
+    shop.m1("backup run shop").ok();
+
+    shop.m1("swarm init --advertise-addr 10.213.0.1").ok();
+    let token = shop.m1("swarm join-token -q manager").ok();
+    for node in ["m2", "m3"] {
+        shop.at(node, &format!("swarm join --token {} 10.213.0.1:2377", token.trim())).ok();
+    }
+    assert!(wait_until(|| shop.m1("node ls").ok().matches("Reachable").count() == 2));
+    shop
+}
+
+fn wait_until_all_replicas_reach_the_database(shop: &ShopLab) {
+    for index in [1, 2] {
+        shop.wait_for("m2", &format!("compose exec -T --index {index} web timeout 2 wget -qO- db/rows"), "migrated");
+    }
+}
+
+#[test]
+fn a_project_from_before_the_cluster_stays_connected_when_its_node_is_drained() {
+    let shop = project_from_before_the_cluster();
+
+    shop.m1("node update --availability drain --wait m1").ok();
+
+    shop.wait_for("m2", "network inspect -f {{.Driver}} shop_default", "overlay");
+    wait_until_all_replicas_reach_the_database(&shop);
+    assert_eq!(shop.at("m2", "compose exec -T db cat /data/rows").ok(), "migrated\n");
+}
+
+#[test]
+fn a_project_from_before_the_cluster_stays_connected_and_can_be_deployed_when_its_node_is_lost() {
+    let shop = project_from_before_the_cluster();
+    let image = shop.m1("image inspect -f {{.Id}} busybox").ok();
+    let has_copy = |node| shop.at(node, &format!("image inspect {}", image.trim())).code == 0;
+    assert!(wait_until(|| has_copy("m2") || has_copy("m3")));
+
+    shop.lab(&["kill", "m1"]).ok();
+    shop.wait_for("m2", "node inspect -f {{.Status.State}} m1", "down");
+    shop.at("m2", "backup restore shop_data --node m3").ok();
+
+    wait_until_all_replicas_reach_the_database(&shop);
+    shop.at("m2", "up -d").ok();
+}

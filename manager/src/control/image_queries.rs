@@ -5,6 +5,7 @@ use hoist_proto::{
     spec::{NodeState, RelayError, RelayImage, TaskImage},
 };
 
+use super::plan;
 use super::{ControlApi, ControlError};
 use crate::image_copies::{needs, relay};
 
@@ -24,12 +25,12 @@ impl ControlApi {
     pub fn image_in_use(&self, name: &str) -> Option<ImageInUse> {
         self.inner.store.view(|tables| {
             let users = needs::services(tables).filter(|service| service.spec.task.container.image == name);
-            let of_service =
-                users.max_by_key(|service| service.meta.version).and_then(|last| last.spec.task.image.as_ref());
+            let last = users.max_by_key(|service| service.meta.version);
+            let of_service = last.and_then(|service| plan::exact_image(tables, service));
             let of_job = || {
                 // This spares each submission with a pulled image a search through the queue.
                 tables.automation()?.kept_images.values().find(|kept| kept.names.contains(name))?;
-                needs::jobs(tables).filter(|job| job.container.image == name).find_map(|job| job.image.as_ref())
+                needs::jobs(tables).filter(|job| job.container.image == name).find_map(|job| job.image.clone())
             };
             let image = of_service.or_else(of_job)?;
 

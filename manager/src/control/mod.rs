@@ -43,6 +43,7 @@ mod replacement_check;
 mod routes;
 mod services;
 mod sessions;
+mod split_networks;
 mod standalone;
 mod volumes;
 mod watch;

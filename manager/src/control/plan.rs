@@ -33,6 +33,7 @@ use super::{
 use crate::{jobs::replicas, marks::OUTDATED_SPEC_HASH, placement, routes, tasks};
 
 pub(crate) use revision::plan as plan_rollback;
+pub(crate) use service::exact_image;
 pub(crate) use volumes::is_template;
 
 /// The writes of a plan, in the order in which they are made.

@@ -13,13 +13,14 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::{JOB, JobRequestError, account, archive, checkpoint};
+use super::{JOB, JobRequestError, account, archive, checkpoint, owners};
 
 /// The longest grace period of a job on loan. It gets that twice, as its notice and to stop.
 const MAX_GRACE_ON_LOAN: Duration = Duration::from_secs(150);
 
-/// The longest grace period of a job with a budget, which has not reserved that time.
-const MAX_GRACE_WITH_BUDGET: Duration = Duration::from_mins(15);
+/// The longest grace period that counts if the queue's rules restrict its owner. It would otherwise outlast any time limit,
+/// budget, reservation or preemption.
+pub(crate) const MAX_RESTRICTED_GRACE: Duration = Duration::from_mins(15);
 
 /// Stops a job's containers; once they have stopped, the job's state becomes `into`. A job that is not running changes
 /// at once.
@@ -82,9 +83,12 @@ pub(crate) fn stop_containers(tx: &mut Tx<'_>, job: &Job, into: JobState) -> Res
 
 /// Returns the time that a job's containers have to stop; `None` leaves it to them.
 pub(super) fn grace(tables: &Tables, job: &Job) -> Option<Duration> {
+    let is_admin = tables.queue().is_some_and(|queue| owners::is_named(tables, &queue.spec.admins, &job.user));
+    let is_unprivileged = job.spec.container.run_as.is_some() && !is_admin;
+
     let most = match job.status.standing.is_regular() {
         false => MAX_GRACE_ON_LOAN,
-        true if super::quotas::has_budget(tables, job) => MAX_GRACE_WITH_BUDGET,
+        true if is_unprivileged || super::quotas::has_budget(tables, job) => MAX_RESTRICTED_GRACE,
         true => return job.spec.grace,
     };
 

@@ -60,8 +60,8 @@ pub(crate) use check::{check, check_priority};
 pub(crate) use checkpoint::{checkpoint_name, checkpoint_result, record_restore_outcome};
 pub(crate) use depend::{DependencyStatus, JobStateIndex, waits_for_others};
 pub(crate) use end::{
-    AttemptOutcome, close, close_with_usage, count, drop_service, end, mark_leaving, remove, remove_service,
-    requeue_ended, stop_containers, why_service_decides,
+    AttemptOutcome, MAX_RESTRICTED_GRACE, close, close_with_usage, count, drop_service, end, mark_leaving, remove,
+    remove_service, requeue_ended, stop_containers, why_service_decides,
 };
 pub(crate) use hoist_proto::cron::read_schedule;
 pub(crate) use hoist_proto::label::JOB;

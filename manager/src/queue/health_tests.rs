@@ -75,6 +75,19 @@ async fn a_preempted_job_runs_on_for_its_grace_period() {
 }
 
 #[tokio::test]
+async fn an_unprivileged_user_cannot_keep_a_device_by_a_long_grace_period() {
+    let mut spec = JobSpec { grace: Some(HOUR * 24), ..job("train", 1) };
+    spec.container.run_as = Some(hoist_proto::spec::RunAs { uid: 1000, gid: 1000, ..Default::default() });
+    let lab = running(spec).await;
+
+    lab.control.cancel_jobs(caller("root"), "1").await.unwrap();
+    lab.world.settle().await;
+
+    let task = lab.control.job_tasks(&caller("ann"), "1").unwrap().remove(0);
+    assert_eq!((task.desired, task.spec.stop_timeout), (TaskState::Shutdown, Some(HOUR / 4)));
+}
+
+#[tokio::test]
 async fn a_preempted_session_stays_stopped() {
     let lab = running(JobSpec { session: Some(SessionSpec::default()), ..job("dev", 1) }).await;
     submit_urgent(&lab).await;

@@ -402,3 +402,18 @@ async fn a_reservation_keeps_a_replica_from_its_data_only_once_it_has_begun() {
     lab.up(&model("one", 1, "all")).await;
     assert!(lab.text().contains("reserved for others"), "{}", lab.text());
 }
+
+#[tokio::test]
+async fn a_users_replica_cannot_delay_its_preemption_by_a_long_grace_period() {
+    let lab = JobQueueFixture::new(1, 1).await;
+    lab.set_partition(PartitionSpec { preempt: true, ..PartitionSpec::default() }).await;
+    lab.up("services: {llm: {image: one, gpus: [{count: 1}], stop_grace_period: 24h, x-hoist-queue: {user: ann}}}")
+        .await;
+    let service = lab.control.service("demo_llm").unwrap().id.clone();
+
+    lab.submit("root", JobSpec { priority: 9, ..job("urgent", 1) }).await;
+    lab.run().await;
+
+    let stopped = lab.control.tasks_of(&service).into_iter().find(|task| task.desired > TaskState::Running).unwrap();
+    assert_eq!(stopped.spec.stop_timeout, Some(Duration::from_mins(15)));
+}

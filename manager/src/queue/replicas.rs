@@ -18,7 +18,10 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use crate::{
     device_use::DeviceUsageTracker,
-    jobs::{AttemptOutcome, close, close_with_usage, count, owners::StartPermit, replicas, start_pause},
+    jobs::{
+        AttemptOutcome, MAX_RESTRICTED_GRACE, close, close_with_usage, count, owners::StartPermit, replicas,
+        start_pause,
+    },
     tasks::{RestartVerdict, is_lost, release::awaits_rollback, verdict},
 };
 
@@ -96,7 +99,7 @@ fn settle_running(
     if let Some(task) = tx.tasks().get(&allocation.task).filter(|task| holds_node(tx, task)).cloned() {
         if is_leaving && task.desired <= TaskState::Running {
             // The orchestrator then creates a successor, which waits in the queue.
-            tx.modify::<Task>(&task.id, |task| task.desired = TaskState::Shutdown)?;
+            tx.modify::<Task>(&task.id, give_way)?;
         } else if let Some(why) = task.status.error.clone().filter(|_| task.status.state == TaskState::Pending) {
             withdraw(tx, job, &task, why)?;
         } else if task.devices != allocation.devices {
@@ -132,6 +135,17 @@ fn settle_running(
     })?;
     tx.put(placed)?;
     Ok(true)
+}
+
+/// Stops the task of a replica whose turn has ended. One that a user has deployed cannot delay that without limit.
+fn give_way(task: &mut Task) {
+    task.desired = TaskState::Shutdown;
+
+    let has_user = task.spec.queue.as_ref().is_some_and(|settings| settings.user.is_some());
+    let grace = task.spec.stop_timeout.or(task.spec.container.stop_grace_period);
+    if has_user && grace.is_some_and(|grace| grace > MAX_RESTRICTED_GRACE) {
+        Arc::make_mut(&mut task.spec).stop_timeout = Some(MAX_RESTRICTED_GRACE);
+    }
 }
 
 /// Whether the orchestrator is about to give the replica another task.

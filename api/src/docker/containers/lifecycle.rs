@@ -7,7 +7,9 @@ use axum::{
     extract::{Path, State},
     http::{HeaderMap, StatusCode},
 };
-use hoist_engine::{ContainerRemoveOptions, EngineError, PruneOptions, StopOptions, StopTimeout, TerminalSize};
+use hoist_engine::{
+    ContainerListOptions, ContainerRemoveOptions, EngineError, PruneOptions, StopOptions, StopTimeout, TerminalSize,
+};
 use hoist_proto::spec::Claim;
 use hoist_toolbox::{CleanUp, blocking};
 
@@ -179,6 +181,13 @@ pub async fn prune(State(state): State<ApiState>, params: QueryParams) -> Result
         labels: filters.get("label").to_vec(),
         without_labels: filters.get("label!").to_vec(),
     };
+
+    if let Some(control) = state.member.control() {
+        let all = state.engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await?;
+        let interrupted = all.iter().filter(|container| container.state.interrupted && !container.state.status.is_up());
+        control.await_reports_of_interrupted(&interrupted.map(|container| container.id.to_string()).collect()).await;
+    }
+
     let report = state.engine.prune(options).await?;
     let removed: Vec<String> = report.removed.iter().map(ToString::to_string).collect();
     Ok(Json(ContainersPruned {

@@ -1,7 +1,7 @@
 //! After `rm -f`, the records say that the container's task runs until the agent has corrected them. A prune or a
 //! `volume rm` can be quicker, and would keep what only that task has used.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::spec::{Task, TaskState};
 use hoist_store::Store;
@@ -15,6 +15,12 @@ impl ControlApi {
     pub async fn await_reports_of_removed(&self, exists: impl Fn(&str) -> bool) {
         wait_for_reports(&self.inner.store, exists).await;
     }
+
+    /// On one machine, waits until the records know that a reboot has stopped these containers. Once they are pruned, the
+    /// agent could no longer tell that, and a service that can sleep would not go to sleep.
+    pub async fn await_reports_of_interrupted(&self, containers: &BTreeSet<String>) {
+        wait_for_reports(&self.inner.store, |id| !containers.contains(id)).await;
+    }
 }
 
 async fn wait_for_reports(store: &Store, exists: impl Fn(&str) -> bool) {
@@ -27,7 +33,7 @@ async fn wait_for_reports(store: &Store, exists: impl Fn(&str) -> bool) {
     };
     let reports = store.wait_for(|tables| tables.tasks().iter().all(|task| !is_outdated(task)).then_some(()));
     if tokio::time::timeout(REPORT_TIMEOUT, reports).await.is_err() {
-        tracing::warn!("the agent has not reported a removed container, so its volumes and its image count as used");
+        tracing::warn!("the agent has not reported the end of a container, so its task still counts as running");
     }
 }
 

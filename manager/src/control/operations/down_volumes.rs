@@ -86,7 +86,10 @@ pub(super) fn mark(
         let Some(volume) = tx.volumes().get(id).cloned() else { continue };
         let name = &volume.spec.name;
         if let Some(node) = volume.nodes.iter().find(|node| is_down(tx, node)) {
-            going.unfinished.push(format!("volume {name} is kept, because it is on {}", unreachable_hint(tx, node)));
+            let copy = if volume.replaced_on.contains(node) { "an outdated copy" } else { "it" };
+            going
+                .unfinished
+                .push(format!("volume {name} is kept, because {copy} is on {}", unreachable_hint(tx, node)));
             continue;
         }
 
