@@ -71,6 +71,12 @@ fn duty(tables: &Tables, service: &Service) -> Duty {
     }
 }
 
+/// Returns whether a reboot has stopped a dependency of a service. A rollback can start the service without it.
+fn has_interrupted_dependency(tables: &Tables, service: &Service) -> bool {
+    let mut dependencies = service.spec.depends_on.iter().filter_map(|other| tables.services().named(&other.service));
+    dependencies.any(|other| other.spec.lifecycle == ServiceLifecycle::Running && tables.was_interrupted(&other.id))
+}
+
 async fn set_asleep(leader: &Leader, service: &Service, is_asleep: bool, duty: Duty) {
     if let Err(error) = leader.control.set_asleep(&service.id, is_asleep).await {
         tracing::warn!(service = service.spec.name, %error, "cannot scale the service");
@@ -121,9 +127,15 @@ pub(crate) async fn run(leader: &Leader) {
                 true => load.open == 0 || duty == Duty::BeingRestored,
                 false => service.spec.sleep_after.is_some_and(|idle| last.at.elapsed() >= idle),
             };
+            let is_incomplete = match duty {
+                Duty::Starting => load.open > 0,
+                Duty::Serving => leader.view(|tables| has_interrupted_dependency(tables, &service)),
+                _ => false,
+            };
+
             if is_asleep != service.spec.is_asleep() {
                 set_asleep(leader, &service, is_asleep, duty).await;
-            } else if duty == Duty::Starting && load.open > 0 && !retries.contains_key(&service.id) {
+            } else if is_incomplete && !retries.contains_key(&service.id) {
                 retries.insert(service.id.clone(), Instant::now());
                 retry_wake_up(leader, &service).await;
             }

@@ -17,7 +17,12 @@ use super::{
     moves,
     volumes::{is_directory, names_of, noted},
 };
-use crate::{claims, networks::is_cluster, revisions, tasks::orphan_tasks};
+use crate::{
+    claims,
+    networks::is_cluster,
+    revisions,
+    tasks::{depends_on, orphan_tasks},
+};
 
 /// When a node has listed its volumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -314,12 +319,23 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
 }
 
 /// Whether a service's volumes and images are protected from pruning. In a cluster they always are. On a standalone
-/// machine only containers protect them, as in Docker, and services that are about to get a container.
+/// machine only containers protect them, as in Docker, and services that are about to get a container, or that a request
+/// would start.
 fn needs_resources(tables: &Tables, service: &Service) -> bool {
     let is_active = || is_updating(service) || tables.tasks_of(&service.id).any(|task| !task.status.state.is_final());
     service.spec.lifecycle != ServiceLifecycle::Removed
         && !service.spec.labels.contains_key(label::JOB)
-        && (is_cluster(tables) || is_active() || service.spec.is_asleep())
+        && (is_cluster(tables) || is_active() || is_started_by_request(tables, service))
+}
+
+/// Whether a service is asleep, or one that can sleep depends on it.
+fn is_started_by_request(tables: &Tables, service: &Service) -> bool {
+    let can_wake =
+        |other: &Service| other.spec.sleep_after.is_some() && other.spec.lifecycle == ServiceLifecycle::Running;
+    let project = service.spec.compose.as_ref().map(|origin| origin.project.as_str());
+    let mut neighbours = project.into_iter().flat_map(|project| tables.services().by(RecordIndex::Project, project));
+
+    service.spec.is_asleep() || neighbours.any(|other| can_wake(other) && depends_on(tables, other, &service.spec.name))
 }
 
 fn is_updating(service: &Service) -> bool {

@@ -417,3 +417,22 @@ async fn a_users_replica_cannot_delay_its_preemption_by_a_long_grace_period() {
     let stopped = lab.control.tasks_of(&service).into_iter().find(|task| task.desired > TaskState::Running).unwrap();
     assert_eq!(stopped.spec.stop_timeout, Some(Duration::from_mins(15)));
 }
+
+#[tokio::test]
+async fn a_replica_that_has_lost_its_node_waits_ahead_of_later_jobs() {
+    let lab = JobQueueFixture::new(2, 1).await;
+    lab.up("services: {llm: {image: one, gpus: [{count: 1}], x-hoist-queue: {}}}").await;
+    for name in ["first", "second"] {
+        lab.world.clock.advance(Duration::from_secs(1));
+        lab.submit("root", job(name, 1)).await;
+        lab.run().await;
+    }
+
+    let node = lab.get("1").status.nodes[0].clone();
+    let index = lab.world.store.view(|tables| tables.nodes().iter().position(|one| one.id == node).unwrap());
+    lab.node(index, NodeState::Down).await;
+    lab.run().await;
+    lab.finish("2", 0).await;
+
+    assert_eq!(lab.open(), ["3 second pending", "4 demo_llm.1 running"]);
+}

@@ -517,6 +517,38 @@ fn a_request_wakes_a_service_that_a_power_cut_has_stopped() {
 }
 
 #[test]
+fn a_prune_after_a_power_cut_keeps_what_a_sleeping_service_depends_on() {
+    let shop = one_machine(&serde_json::json!({}));
+    shop.m1("import -c 'ENV ROLE=db' root.tar database").ok();
+    let database =
+        "db: {image: database, init: true, command: sh -c 'echo row >>/data/rows; exec sleep 1000', volumes: [/data]}";
+    let file = SLEEPING_YAML.replace("idle: 1s", "idle: 1h");
+    shop.up(&format!("{file}    depends_on: [db]\n  {database}")).ok();
+    shop.shell("m1", GET_STARTS).ok();
+    shop.wait_for("m1", "compose exec -T db sh -c 'sync /data/rows; cat /data/rows'", "row");
+
+    shop.lab(&["kill", "m1"]).ok();
+    shop.lab(&["start", "m1"]).ok();
+    shop.m1("system prune -af --volumes").ok();
+
+    shop.shell("m1", GET_STARTS).ok();
+    shop.wait_for("m1", "compose exec -T db cat /data/rows", "row\nrow\n");
+}
+
+#[test]
+fn a_service_that_can_sleep_and_has_restarted_gets_its_dependencies_back() {
+    let shop = one_machine(&serde_json::json!({}));
+    let file = SLEEPING_YAML.replace("idle: 1s", "idle: 1h");
+    let database = "db: {image: busybox, init: true, command: sleep 1000}";
+    shop.up(&format!("{file}    restart: always\n    depends_on: [db]\n  {database}")).ok();
+
+    shop.lab(&["kill", "m1"]).ok();
+    shop.lab(&["start", "m1"]).ok();
+
+    shop.wait_for("m1", "compose exec -T db echo running", "running");
+}
+
+#[test]
 fn a_service_that_wakes_after_a_failed_migration_waits_for_its_database() {
     let shop = one_machine(&serde_json::json!({}));
     let file = |release: u8| {

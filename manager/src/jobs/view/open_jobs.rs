@@ -108,7 +108,7 @@ impl QueuePassView {
     fn add_waiting(&mut self, tables: &Tables, run: JobRun<'_>, shape: usize, blocked: Option<String>) {
         let job = run.first;
         let account = self.account_of(tables, job);
-        let restarted = job.spec.begin.filter(|_| job.spec.session.is_some());
+        let waits_since = job.spec.begin.filter(|_| job.spec.session.is_some() || job.spec.replica.is_some());
         let home = job.status.checkpoint_node.as_ref().or(job.status.files.as_ref().map(|files| &files.node));
 
         self.first_jobs.push(job.clone());
@@ -117,7 +117,7 @@ impl QueuePassView {
             count: run.count(),
             account,
             priority: job.spec.priority,
-            submitted: millis(restarted.unwrap_or(job.meta.created)),
+            submitted: millis(waits_since.unwrap_or(job.meta.created)),
             shape,
             limit: time_limit(job),
             blocked,
