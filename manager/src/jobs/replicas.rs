@@ -23,7 +23,7 @@ use crate::{
         place_with_data, why_predecessor_stays,
     },
     protocol_version,
-    tasks::{PredecessorState, awaits_queue, node_name, predecessor},
+    tasks::{PredecessorState, awaits_queue, is_lost, node_name, predecessor},
 };
 
 /// Only those with the daemon's rights can create services.
@@ -121,6 +121,7 @@ pub(crate) fn submit(tx: &mut Tx<'_>, task: &Task) -> Result<Arc<Job>, StoreErro
         uid: None,
         spec: Arc::new(JobSpec {
             name: format!("{}.{}", task.service_name, task.slot),
+            begin: seniority(tx, &replica),
             replica: Some(replica),
             ..spec
         }),
@@ -128,6 +129,17 @@ pub(crate) fn submit(tx: &mut Tx<'_>, task: &Task) -> Result<Arc<Job>, StoreErro
     };
     tx.put(job.clone())?;
     Ok(Arc::new(job))
+}
+
+/// Returns since when a replica counts as waiting, if it has lost its node. It would otherwise wait behind all that its user
+/// has submitted while it ran.
+fn seniority(tables: &Tables, replica: &ReplicaSlot) -> Option<Timestamp> {
+    let placed = tasks_of(tables, replica).filter(|task| task.node.is_some());
+    let last = placed.max_by_key(|task| (task.meta.created, task.meta.version))?;
+    let was_cut_off = !last.status.state.is_final() || last.status.state == TaskState::Orphaned;
+
+    let service = tables.services().get(&replica.service)?;
+    (was_cut_off && is_lost(tables, last)).then_some(service.meta.created)
 }
 
 /// Returns the tasks of a replica that are subject to the queue.

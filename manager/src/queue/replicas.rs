@@ -53,24 +53,12 @@ pub(super) fn settle(tx: &mut Tx<'_>, uses: &DeviceUsageTracker) -> Result<(), S
                 if !settle_running(tx, &job, &replica, uses)? {
                     release(tx, &job, uses)?;
                     settle_waiting(tx, None, &replica)?;
-                    keep_seniority(tx, &job, &replica)?;
                 }
             }
             job => settle_waiting(tx, job, &replica)?,
         }
     }
     Ok(())
-}
-
-/// Gives a replica that has lost its node the place of its former job. It would otherwise wait behind all that its user has
-/// submitted since.
-fn keep_seniority(tx: &mut Tx<'_>, former: &Job, replica: &ReplicaSlot) -> Result<(), StoreError> {
-    let is_lost = |id: &NodeId| tx.nodes().get(id).is_none_or(|node| node.status.state == NodeState::Down);
-    let next = tx.open_replica_jobs().find(|job| job.spec.replica.as_ref() == Some(replica));
-    let Some(next) = next.filter(|_| former.status.nodes.iter().any(is_lost)).cloned() else { return Ok(()) };
-
-    let since = former.spec.begin.unwrap_or(former.meta.created);
-    tx.modify::<Job>(&next.id, |job| Arc::make_mut(&mut job.spec).begin = Some(since))
 }
 
 /// Whether a task uses the node that it was given, or is about to.
