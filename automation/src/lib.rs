@@ -64,7 +64,7 @@ async fn lead(leader: &Leader) {
         supervise("sleep", || sleep::run(leader)),
         supervise("certificates", || certificates::run(leader)),
         supervise("moves", || moves::run(leader)),
-        supervise("split networks", || leader.control.mend_split_networks()),
+        supervise("split networks", || leader.control.replace_split_networks()),
         supervise("undo_data", || checkpoints::run(leader)),
         supervise("backup schedules", || leader.control.keep_backup_schedules()),
         supervise("backup jobs", || leader.control.run_backup_jobs(&leader.state)),

@@ -5,8 +5,7 @@ use hoist_proto::{
     spec::{NodeState, RelayError, RelayImage, TaskImage},
 };
 
-use super::plan;
-use super::{ControlApi, ControlError};
+use super::{ControlApi, ControlError, plan};
 use crate::image_copies::{needs, relay};
 
 /// The image that services or jobs mean by a name.

@@ -6,19 +6,24 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use hoist_proto::{
-    id::NetworkId,
+    id::{NetworkId, TaskId},
     spec::{ClusterNetwork, NetworkSpec, OVERLAY_DRIVER, RecordMeta, Service, ServiceLifecycle, Task, TaskState},
 };
 use hoist_store::{Tables, Tx};
 use hoist_toolbox::chain;
 
 use super::{ControlApi, ControlError, plan::exact_image};
-use crate::{hash::spec_hash, networks::is_cluster, placement, tasks::is_lost};
+use crate::{
+    hash::spec_hash,
+    networks::is_cluster,
+    placement,
+    tasks::{is_lost, unfinished_one_shot},
+};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the networks that are local only because there was no other node when they were created.
-fn outgrown(tables: &Tables) -> impl Iterator<Item = &Arc<ClusterNetwork>> {
+fn local_networks(tables: &Tables) -> impl Iterator<Item = &Arc<ClusterNetwork>> {
     let has_several_nodes = is_cluster(tables) && tables.nodes().len() > 1;
     let is_local = |network: &ClusterNetwork| {
         network.project.is_some() && !network.external && !network.removing && network.spec.driver.is_empty()
@@ -42,22 +47,23 @@ fn is_split(tables: &Tables, network: &ClusterNetwork) -> bool {
 }
 
 /// Replaces a network by one that spans nodes, and with it the containers of its services. Nothing else about them changes.
-fn widen(tx: &mut Tx<'_>, local: &ClusterNetwork) -> Result<(), ControlError> {
+fn replace_by_overlay(tx: &mut Tx<'_>, local: &ClusterNetwork) -> Result<(), ControlError> {
     let spec = NetworkSpec { driver: OVERLAY_DRIVER.to_owned(), attachable: true, ..local.spec.clone() };
-    let wide = ClusterNetwork { id: NetworkId::random(), meta: RecordMeta::default(), spec, ..local.clone() };
+    let overlay = ClusterNetwork { id: NetworkId::random(), meta: RecordMeta::default(), spec, ..local.clone() };
 
     let mut services: Vec<Service> = users(tx, &local.id).map(|service| Service::clone(service)).collect();
     for service in &mut services {
+        check_can_be_interrupted(tx, service)?;
         service.spec.task.image = exact_image(tx, service);
         for definition in service.previous.as_deref_mut().into_iter().chain([&mut service.spec]) {
-            definition.task.networks.iter_mut().filter(|id| **id == local.id).for_each(|id| *id = wide.id.clone());
+            definition.task.networks.iter_mut().filter(|id| **id == local.id).for_each(|id| *id = overlay.id.clone());
         }
         service.spec_hash = spec_hash(&service.spec);
         placement::check_change(tx, service).map_err(ControlError::Precondition)?;
     }
 
     tx.remove::<ClusterNetwork>(&local.id)?;
-    tx.put(wide)?;
+    tx.put(overlay)?;
     for service in services {
         keep_results(tx, &service)?;
         tx.put(service)?;
@@ -65,14 +71,29 @@ fn widen(tx: &mut Tx<'_>, local: &ClusterNetwork) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Keeps the tasks that have completed, such as migrations, from running again for a changed definition.
+/// Refuses to interrupt a migration, or an update whose writes may still have to be undone.
+fn check_can_be_interrupted(tables: &Tables, service: &Service) -> Result<(), ControlError> {
+    let name = &service.spec.name;
+    if tables.automation().is_some_and(|automation| automation.checkpoints.contains_key(&service.id)) {
+        return Err(ControlError::Precondition(format!("service {name} has an update with undo_data")));
+    }
+
+    let own: Vec<TaskId> = tables.tasks_of(&service.id).map(|task| task.id.clone()).collect();
+    match unfinished_one_shot(tables, &own)
+        .filter(|task| task.status.state == TaskState::Running && !is_lost(tables, task))
+    {
+        Some(task) => Err(ControlError::Precondition(format!("container {} has yet to complete", task.name))),
+        None => Ok(()),
+    }
+}
+
+/// Keeps the tasks that have exited, such as migrations, from running again for a changed definition.
 fn keep_results(tx: &mut Tx<'_>, changed: &Service) -> Result<(), ControlError> {
     let Some(before) = tx.services().get(&changed.id).cloned() else { return Ok(()) };
-    let completed = tx
-        .tasks_of(&changed.id)
-        .filter(|task| task.status.state == TaskState::Complete && task.spec_hash == before.spec_hash);
+    let has_exited = |task: &Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed);
+    let exited = tx.tasks_of(&changed.id).filter(|task| has_exited(task) && task.spec_hash == before.spec_hash);
 
-    for id in completed.map(|task| task.id.clone()).collect::<Vec<_>>() {
+    for id in exited.map(|task| task.id.clone()).collect::<Vec<_>>() {
         tx.modify::<Task>(&id, |task| task.spec_hash = changed.spec_hash.as_str().into())?;
     }
     Ok(())
@@ -80,18 +101,20 @@ fn keep_results(tx: &mut Tx<'_>, changed: &Service) -> Result<(), ControlError> 
 
 impl ControlApi {
     /// Replaces the networks that have become split, for as long as this manager leads.
-    pub async fn mend_split_networks(&self) {
+    pub async fn replace_split_networks(&self) {
         let store = &self.inner.store;
         let mut last_error = None;
 
         loop {
-            store.wait_for(|tables| outgrown(tables).next().map(drop)).await;
+            store.wait_for(|tables| local_networks(tables).next().map(drop)).await;
 
-            let mend = |tx: &mut Tx<'_>| {
-                let Some(split) = outgrown(tx).find(|network| is_split(tx, network)).cloned() else { return Ok(None) };
-                widen(tx, &split).map(|()| Some(split.spec.name.clone()))
+            let replace_one = |tx: &mut Tx<'_>| {
+                let Some(split) = local_networks(tx).find(|network| is_split(tx, network)).cloned() else {
+                    return Ok(None);
+                };
+                replace_by_overlay(tx, &split).map(|()| Some(split.spec.name.clone()))
             };
-            match store.update(mend).await {
+            match store.update(replace_one).await {
                 Ok(None) => {}
                 Ok(Some(network)) => tracing::info!(network, "a network now spans nodes, because its containers do"),
                 // A move of a service's data often has to end first.
@@ -103,6 +126,55 @@ impl ControlApi {
                 }
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{TestControlPlane, exited};
+
+    const FILE: &str = "
+services:
+  db: {image: db}
+  migrate: {image: migrate}
+  web: {image: web, depends_on: {migrate: {condition: service_completed_successfully}}}
+";
+
+    async fn replace(world: &TestControlPlane) -> Result<(), ControlError> {
+        let local = world.store.view(|tables| local_networks(tables).next().cloned()).unwrap();
+        world.store.update(|tx| replace_by_overlay(tx, &local)).await
+    }
+
+    #[tokio::test]
+    async fn a_migration_is_neither_interrupted_nor_run_again() {
+        for code in [0, 1] {
+            let world = TestControlPlane::new(1).await;
+            world.up(FILE).await;
+            world.run().await;
+            world.become_swarm().await;
+            world.add_node(2).await;
+            let tasks_of = |name: &str| {
+                let ids = |tables: &Tables| {
+                    let tasks = tables.tasks().iter().filter(|task| *task.service_name == *name);
+                    Vec::from_iter(tasks.filter(|task| task.desired <= TaskState::Running).map(|task| task.id.clone()))
+                };
+                world.store.view(ids)
+            };
+            let migrations = tasks_of("demo_migrate");
+            let databases = tasks_of("demo_db");
+
+            assert!(replace(&world).await.unwrap_err().to_string().contains("has yet to complete"));
+
+            let now = world.store.clock().now();
+            world.agent(|task| migrations.contains(&task.id).then(|| exited(task, code, now))).await;
+            world.run().await;
+            replace(&world).await.unwrap();
+            world.run().await;
+
+            assert_eq!(tasks_of("demo_migrate"), migrations, "{code}");
+            assert_ne!(tasks_of("demo_db"), databases, "{code}");
         }
     }
 }

@@ -359,7 +359,7 @@ async fn a_replica_may_wait_for_the_devices_of_jobs_but_not_for_one_that_is_set_
 }
 
 #[tokio::test]
-async fn a_replica_whose_node_has_left_its_partition_takes_updates_and_says_why_it_cannot_start_anew() {
+async fn a_replica_whose_node_has_left_its_partition_takes_updates_and_says_why_it_cannot_start_again() {
     let lab = JobQueueFixture::with_model().await;
     lab.set_partitions(&[("small", "node2")]).await;
 

@@ -9,6 +9,7 @@ mod disks;
 pub mod kinds;
 mod operations;
 mod replaced;
+mod sleeping;
 mod undo;
 mod world;
 pub mod writers;

@@ -386,16 +386,16 @@ fn is_worth_returning_to(planner: &ProjectPlanner<'_>, release: &Service) -> boo
 /// Returns a definition with the id of the image that its tasks run, because a build may have moved the name to another one.
 fn with_exact_image(tables: &Tables, service: &Service, tasks: &BTreeMap<u32, &Task>) -> ServiceSpec {
     let mut spec = service.spec.clone();
-    spec.task.image = image_among(tables, service, tasks);
+    spec.task.image = image_of_tasks(tables, service, tasks);
     spec
 }
 
 /// Returns the image of a service. If it was deployed on one machine, only its tasks and its revision know the id.
 pub(crate) fn exact_image(tables: &Tables, service: &Service) -> Option<TaskImage> {
-    image_among(tables, service, &newest_by_slot(tables, &service.id))
+    image_of_tasks(tables, service, &newest_by_slot(tables, &service.id))
 }
 
-fn image_among(tables: &Tables, service: &Service, tasks: &BTreeMap<u32, &Task>) -> Option<TaskImage> {
+fn image_of_tasks(tables: &Tables, service: &Service, tasks: &BTreeMap<u32, &Task>) -> Option<TaskImage> {
     let running = tasks
         .values()
         .find_map(|task| Some(TaskImage { id: task.status.image_id.as_ref()?.to_string(), node: task.node.clone()? }));
