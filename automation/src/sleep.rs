@@ -16,6 +16,8 @@ use crate::Leader;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often waiting requests make a service try again to start.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// After a reboot, a node reports its tasks one by one, so a service may still count as serving when its dependency does not.
+const REPORTS_SETTLE: Duration = Duration::from_secs(5);
 
 /// The last sign of life of a service.
 struct Activity {
@@ -103,6 +105,7 @@ pub(crate) async fn run(leader: &Leader) {
     let mut reports = leader.control.proxy_reports();
     let mut activities = HashMap::<ServiceId, Activity>::new();
     let mut retries = HashMap::<ServiceId, Instant>::new();
+    let mut serving_alone_since = HashMap::<ServiceId, Instant>::new();
 
     loop {
         leader.wait_for(may_sleep).await;
@@ -112,6 +115,7 @@ pub(crate) async fn run(leader: &Leader) {
         });
         activities.retain(|id, _| services.iter().any(|(service, _)| service.id == *id));
         retries.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
+        let mut earlier_alone = std::mem::take(&mut serving_alone_since);
 
         for (service, duty) in services {
             let load = leader.control.service_load(&service.spec.name);
@@ -129,7 +133,11 @@ pub(crate) async fn run(leader: &Leader) {
             };
             let is_incomplete = match duty {
                 Duty::Starting => load.open > 0,
-                Duty::Serving => leader.view(|tables| has_interrupted_dependency(tables, &service)),
+                Duty::Serving if leader.view(|tables| has_interrupted_dependency(tables, &service)) => {
+                    let since = earlier_alone.remove(&service.id).unwrap_or_else(Instant::now);
+                    serving_alone_since.insert(service.id.clone(), since);
+                    since.elapsed() >= REPORTS_SETTLE
+                }
                 _ => false,
             };
 
