@@ -76,7 +76,11 @@ fn a_crashing_service_is_diagnosed_fixed_and_rolled_back_and_its_node_drained() 
         ("/volumes", "shop_data"),
         ("/events?q=by-hand", "container exited by-hand"),
     ] {
-        open(path);
+        // A page leaves out a node that is slow to answer, and says so; a user then loads it again.
+        assert!(wait_until(|| {
+            open(path);
+            !browser.text().contains("No answer from")
+        }));
         browser.shows(text);
     }
     open("/services/shop_api");

@@ -228,7 +228,16 @@ fn another_project_can_neither_list_nor_read_nor_mount() {
 
 #[test]
 fn acknowledged_images_stay_complete_despite_pruning_and_a_crash() {
-    const PUSHES: usize = 100;
+    push_during_pruning_and_a_crash(20);
+}
+
+#[test]
+#[ignore = "takes several minutes; tests/soak runs it"]
+fn a_hundred_acknowledged_images_stay_complete_despite_pruning_and_a_crash() {
+    push_during_pruning_and_a_crash(100);
+}
+
+fn push_during_pruning_and_a_crash(pushes: usize) {
     let team = Team::new(3, 0);
     let ci = team.user("ci", "shop");
     let is_pushing = AtomicBool::new(true);
@@ -249,25 +258,25 @@ fn acknowledged_images_stay_complete_despite_pruning_and_a_crash() {
     let mut acknowledged = BTreeSet::new();
     thread::scope(|scope| {
         scope.spawn(|| {
-            for _ in (0..10 * PUSHES).take_while(|_| is_pushing.load(Ordering::Relaxed)) {
+            for _ in (0..50 * pushes).take_while(|_| is_pushing.load(Ordering::Relaxed)) {
                 ci.hoist("-H tcp://10.213.0.3 registry prune --keep 0 shop/doomed");
                 thread::sleep(std::time::Duration::from_millis(500));
             }
         });
 
-        acknowledged.extend((0..PUSHES / 2).filter(|number| push(*number)));
+        acknowledged.extend((0..pushes / 2).filter(|number| push(*number)));
         let crash = scope.spawn(|| {
             team.signal_daemon("m1", "KILL");
             team.lab(&["kill", "m1"]).ok();
             team.lab(&["start", "m1"]).ok();
         });
         // A push that the crash has interrupted is repeated, as CI would.
-        acknowledged.extend((PUSHES / 2..PUSHES).filter(|number| wait_until(|| push(*number))));
+        acknowledged.extend((pushes / 2..pushes).filter(|number| wait_until(|| push(*number))));
         is_pushing.store(false, Ordering::Relaxed);
         crash.join().unwrap();
     });
 
-    assert_eq!(acknowledged.len(), PUSHES);
-    with_login(&ci, &format!("for number in $(seq 0 {}); do pull 10.213.0.2:2378/shop/kept:$number; done", PUSHES - 1))
+    assert_eq!(acknowledged.len(), pushes);
+    with_login(&ci, &format!("for number in $(seq 0 {}); do pull 10.213.0.2:2378/shop/kept:$number; done", pushes - 1))
         .ok();
 }
