@@ -21,12 +21,14 @@ use hoist_proto::{
     },
 };
 use hoist_toolbox::chain;
+use tokio::time::timeout;
 
 use crate::Leader;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SET_ASIDE_RETRY_DELAY: Duration = Duration::from_secs(10);
 const DRAIN_RETRY_DELAY: Duration = Duration::from_secs(30);
+const TARGET_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(leader: &Leader) {
     tokio::join!(carry_out_moves(leader), drain(leader), set_replaced_copies_aside(leader));
@@ -119,17 +121,9 @@ async fn drain(leader: &Leader) {
             if failed.get(&name).is_some_and(|failure| is_within(failure.at, DRAIN_RETRY_DELAY, leader.now())) {
                 continue;
             }
-            let conditions = join_all(nodes.iter().map(|node| hoist_api::condition_of(&leader.state, node))).await;
-            let roomiest = nodes
-                .iter()
-                .zip(conditions)
-                .filter_map(|(node, condition)| Some((condition?.disk_free, &node.id)))
-                .max();
-            let why = match roomiest {
-                Some((_, node)) => {
-                    leader.control.request_move(&name, node.as_str()).await.err().map(|error| chain(&error))
-                }
-                None => Some("no other node can take it and its services".to_owned()),
+            let why = match choose_target(leader, &name, &nodes).await {
+                Ok(node) => leader.control.request_move(&name, node.as_str()).await.err().map(|error| chain(&error)),
+                Err(why) => Some(why),
             };
             refused.extend(why.map(|why| (name, FailedMove { at: leader.now(), why })));
         }
@@ -141,4 +135,22 @@ async fn drain(leader: &Leader) {
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+/// Returns the node with the most free space among those that accept a volume, or else tells users why there is none.
+async fn choose_target<'a>(leader: &Leader, name: &str, nodes: &'a [Node]) -> Result<&'a NodeId, String> {
+    let conditions = join_all(nodes.iter().map(|node| hoist_api::condition_of(&leader.state, node))).await;
+    let answers = nodes.iter().zip(conditions);
+    let mut by_space: Vec<_> = answers.filter_map(|(node, condition)| Some((condition?.disk_free, &node.id))).collect();
+    by_space.sort();
+
+    let mut why = "no other node can take it and its services".to_owned();
+    for (_, node) in by_space.into_iter().rev() {
+        match timeout(TARGET_CHECK_TIMEOUT, leader.control.check_move_target(name, node, leader)).await {
+            Ok(Ok(())) => return Ok(node),
+            Ok(Err(error)) => why = format!("no other node can take it and its services ({})", chain(&error)),
+            Err(_) => tracing::info!(volume = name, %node, "a node has not said whether it can take a volume"),
+        }
+    }
+    Err(why)
 }

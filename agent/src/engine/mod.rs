@@ -6,7 +6,7 @@
 //!   definition, as `script` does for the scripts of jobs, and `status` reads the container's state. `device_usage` charges
 //!   the use of devices to tasks.
 //! - `resources` creates and removes networks and volumes, and `networks` keeps the members of overlay networks up to
-//!   date.
+//!   date. `network_guests` keeps the containers of users connected when a network is replaced.
 //! - `claimed_data` gives a container the data that its slot has written, and `anonymous_volumes` passes the other anonymous
 //!   volumes on to its successor. `deletion` asks the leader before any of it is deleted.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
@@ -35,6 +35,7 @@ mod images;
 mod job_interfaces;
 mod labels;
 mod mesh;
+mod network_guests;
 mod networks;
 mod prepare;
 mod pull;

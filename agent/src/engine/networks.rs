@@ -17,16 +17,17 @@ impl EngineMachine {
     pub(super) async fn ensure_network(&self, network: &ClusterNetwork) -> Result<(), String> {
         let (data_path, own) = self.inner.records.own_addresses(network, &self.inner.node);
         let made = self.inner.resources.ensure_network(network, data_path, &own).await?;
-        if !network.spans_nodes() {
-            return Ok(());
+
+        if network.spans_nodes() {
+            if made {
+                self.fill_network(network).await;
+            } else {
+                // The members that came together with the task may still be being added.
+                drop(self.inner.records.lock_network_changes().await);
+            }
         }
 
-        if made {
-            self.fill_network(network).await;
-        } else {
-            // The members that came together with the task may still be being added.
-            drop(self.inner.records.lock_network_changes().await);
-        }
+        self.inner.resources.reconnect_guests(&network.spec.name).await;
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use hoist_proto::{
 use hoist_toolbox::chain;
 use tokio::sync::{Mutex, Notify, RwLock};
 
+use super::network_guests::NetworkGuests;
 use crate::progress::ProgressPublisher;
 
 /// How long to wait until a network that is to be replaced is no longer in use.
@@ -33,6 +34,7 @@ struct NodeResourcesInner {
     progress: ProgressPublisher,
     /// Held while a network is created or removed, so that concurrent tasks create a shared one only once.
     making: Mutex<PendingRemovals>,
+    guests: Mutex<NetworkGuests>,
     /// Deletions share it. A creation has it alone, so that it comes after them and is reported once.
     volume_changes: RwLock<()>,
     /// Signals that a container was removed, so that its resources may be free now.
@@ -51,6 +53,7 @@ impl NodeResources {
             engine,
             progress,
             making: Mutex::default(),
+            guests: Mutex::default(),
             volume_changes: RwLock::default(),
             freed: Notify::new(),
         };
@@ -78,9 +81,24 @@ impl NodeResources {
                     EnsureNetworkOutcome::Held(holder) => holder,
                 }
             };
+            if self.inner.guests.lock().await.disconnect(&self.inner.engine, name).await? {
+                continue;
+            }
+
             // The containers of the network that this one replaces are being removed.
             if tokio::time::timeout_at(deadline, freed).await.is_err() {
                 return Err(format!("network {name} cannot be replaced: {holder}"));
+            }
+        }
+    }
+
+    /// Connects the containers that had to leave a network's predecessor. The project does not depend on that.
+    pub(super) async fn reconnect_guests(&self, network: &str) {
+        let guests = self.inner.guests.lock().await.take(network);
+        for guest in guests {
+            if let Err(why) = guest.reconnect(&self.inner.engine).await {
+                tracing::warn!(network, why, "cannot connect a container to the network that has replaced its own");
+                self.inner.progress.publish_resource_state(&format!("Network {network}"), "Warning", Some(why));
             }
         }
     }

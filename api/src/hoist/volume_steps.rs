@@ -18,7 +18,7 @@ use hoist_cluster::VolumePass;
 use hoist_proto::{
     id::NodeId,
     label,
-    spec::{Node, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
+    spec::{Node, NodePrerequisites, VolumeFacts, VolumeProgress, VolumeStep, VolumeStepError},
 };
 use hoist_toolbox::chain;
 use hoist_volume::VolumeStore;
@@ -94,7 +94,10 @@ pub async fn step(
     }
     Ok(match step {
         VolumeStep::Examine { volumes } => value(examine(&state, volumes).await?),
-        VolumeStep::CheckRoom { volumes, bytes } => {
+        VolumeStep::CheckRoom { volumes, bytes, users } => {
+            for user in &users {
+                check_prerequisites(&state, user).await?;
+            }
             let check = move |store: &VolumeStore| {
                 volumes.iter().try_for_each(|name| store.check_can_arrive(name))?;
                 store.check_space(&volumes.join(", "), bytes)
@@ -151,6 +154,29 @@ pub async fn step(
         }
         VolumeStep::HasRestic => HasRestic.answer(&state).await.map(value)?,
     })
+}
+
+async fn check_prerequisites(state: &ApiState, needs: &NodePrerequisites) -> Result<(), ApiError> {
+    let lacks = |what: String, remedy: &str| {
+        Err(ApiError::conflict(format!("it has no {what}, which service {} needs; {remedy}", needs.service)))
+    };
+
+    for name in &needs.networks {
+        if state.engine.networks().inspect(name).await.is_err() {
+            return lacks(format!("network {name}"), "create it there, or replace it with an overlay network");
+        }
+    }
+    for path in &needs.devices {
+        if tokio::fs::try_exists(path).await.is_ok_and(|exists| !exists) {
+            return lacks(format!("device {path}"), "choose another node");
+        }
+    }
+    for name in &needs.containers {
+        if state.engine.inspect(name).await.is_err() {
+            return lacks(format!("container {name}"), "start one there first");
+        }
+    }
+    Ok(())
 }
 
 async fn examine(state: &ApiState, volumes: Vec<String>) -> Result<VolumeFacts, ApiError> {

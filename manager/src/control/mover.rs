@@ -15,7 +15,10 @@ use hoist_toolbox::chain;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ControlApi, ControlError};
-use crate::placement::moves::{is_reported, starting_users, tasks_with};
+use crate::placement::{
+    moves::{group, is_reported, location, starting_users, tasks_with},
+    prerequisites,
+};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The users are stopped after this many passes, or once a pass is this small or no smaller than the one before.
@@ -84,6 +87,20 @@ impl ControlApi {
         }
     }
 
+    /// Asks a node whether it has what the services need that would move there with a volume.
+    pub async fn check_move_target(
+        &self,
+        name: &str,
+        to: &NodeId,
+        nodes: &impl VolumeNodes,
+    ) -> Result<(), VolumeStepError> {
+        let question = self.inner.store.view(|tables| {
+            let volumes = Vec::from_iter(location(tables, name).into_iter().flat_map(|from| group(tables, name, from)));
+            VolumeStep::CheckRoom { users: prerequisites::of_users(tables, &volumes), volumes, bytes: 0 }
+        });
+        nodes.step(to, question).await
+    }
+
     /// Waits until the tasks with these volumes that were told to stop have done so.
     pub async fn wait_for_stopping_users(&self, node: &NodeId, volumes: &[String]) -> Result<(), VolumeWorkError> {
         let outcome = |tables: &Tables| {
@@ -130,7 +147,8 @@ impl<N: VolumeNodes> Mover<'_, N> {
         let pass = |pass| self.nodes.copy(self.id, &self.moving, pass);
         self.advance(MovePhase::Requested, Some(MovePhase::Copying), None).await?;
         let facts = self.nodes.examine(from, volumes).await?;
-        self.step(to, |_, volumes| VolumeStep::CheckRoom { volumes, bytes: facts.bytes }).await?;
+        let users = self.control.inner.store.view(|tables| prerequisites::of_users(tables, volumes));
+        self.step(to, |_, volumes| VolumeStep::CheckRoom { volumes, bytes: facts.bytes, users }).await?;
         let (mut sent, mut began) = (pass(CopyPass::First { bytes: facts.bytes }).await?, Instant::now());
         for _ in 1..MAX_LIVE_PASSES {
             began = Instant::now();

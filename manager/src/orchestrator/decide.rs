@@ -206,5 +206,8 @@ pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Opti
     if placement::is_separated_from_companion(tables, task) {
         return Some("the container with which it shares namespaces or mounts is on another node");
     }
+    if placement::bridges::is_cut_off(tables, task) {
+        return Some("the services with which it shares a bridge network are on another node");
+    }
     (!service.spec.task.placement.is_met_by(node)).then_some("its node no longer meets the constraints")
 }

@@ -19,7 +19,14 @@ use hoist_store::{Commit, RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use super::{ReconcileStep, decide, decide::displaced};
-use crate::{claims, marks::REPLACED_LABEL, placement::checkpoints, routes, sweep::SweepTimer, tasks::is_lost};
+use crate::{
+    claims,
+    marks::REPLACED_LABEL,
+    placement::{bridges, checkpoints},
+    routes,
+    sweep::SweepTimer,
+    tasks::is_lost,
+};
 
 /// Maximum number of steps in one transaction: all steps of a large change would not fit into one entry of the log.
 pub(super) const MAX_STEPS_PER_TRANSACTION: usize = 2000;
@@ -85,6 +92,9 @@ impl DirtyServices {
         for event in &commit.events {
             if let Some((before, after)) = event.of::<Task>() {
                 self.unused |= after.is_none();
+                if let Some(placed) = after.filter(|after| before.is_some_and(|before| before.node != after.node)) {
+                    self.neighbours(tables, placed);
+                }
                 if before.zip(after).is_some_and(|(before, after)| is_routine(memory, tables, before, after)) {
                     continue;
                 }
@@ -135,8 +145,14 @@ impl DirtyServices {
         self.services.extend(names.filter_map(|name| tables.services().named(name)).map(|other| other.id.clone()));
     }
 
-    /// Marks the services that have tasks on a node, and all global services.
+    /// Marks the services that may have to follow a task to its node.
+    fn neighbours(&mut self, tables: &Tables, task: &Task) {
+        self.services.extend(bridges::neighbours(tables, task).into_iter().map(|service| service.id.clone()));
+    }
+
+    /// Marks the services that have tasks on a node, their neighbours, and all global services.
     fn node(&mut self, tables: &Tables, id: &NodeId) {
+        tables.active_tasks_on(id).for_each(|task| self.neighbours(tables, task));
         self.services.extend(tables.tasks_on(id).map(|task| task.service.clone()));
         let global =
             |service: &&Arc<Service>| matches!(service.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);

@@ -15,7 +15,7 @@ use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::{RecordIndex, Tables};
 
 use super::{
-    checkpoints,
+    bridges, checkpoints,
     data::{self, DataAffinity},
     inventory, moves,
     volumes::{self, CoMountedVolumes, SlotNodeHistory},
@@ -76,7 +76,7 @@ impl NodeAffinity {
                     }
                 }
                 Some(format!(
-                    "the task prefers the node of its previous container or of its project's files: {}",
+                    "the task prefers the node of its previous container, of its project's files or of its bridge network: {}",
                     names.join(", ")
                 ))
             }
@@ -135,7 +135,7 @@ impl AffinityResolver {
 
         let data = match &task.node {
             Some(node) => self.check_chosen_node(tables, task, node),
-            None => self.find_data(tables, task, claims::scope(tables, task)),
+            None => self.find_home(tables, task),
         };
         let Some((node, container)) = with else { return data };
         match data {
@@ -145,6 +145,16 @@ impl AffinityResolver {
             )),
             NodeAffinity::Waits(_) | NodeAffinity::Nowhere(_) => data,
             _ => NodeAffinity::With { node: node.clone(), container: container.to_owned() },
+        }
+    }
+
+    /// Returns where a task belongs for the sake of its data, or else of its neighbours on a bridge.
+    fn find_home(&mut self, tables: &Tables, task: &Task) -> NodeAffinity {
+        match self.find_data(tables, task, claims::scope(tables, task)) {
+            NodeAffinity::Rather(others) => {
+                NodeAffinity::Rather([bridges::closest_nodes(self, tables, task), others].concat())
+            }
+            other => other,
         }
     }
 
@@ -272,6 +282,22 @@ fn companions<'a>(
     project: Option<&'a str>,
     container: &'a ContainerSpec,
 ) -> impl Iterator<Item = (&'a str, &'a Service)> {
+    companion_names(container).filter_map(move |name| {
+        let mut services = tables.services().by(RecordIndex::Project, project?);
+        let service = services.find(|service| container_name(service, 1) == name)?;
+        Some((name, &**service))
+    })
+}
+
+/// Returns the containers that a service links or shares something with, and that its project does not create.
+pub(super) fn unmanaged_companions<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = &'a str> {
+    let container = &service.spec.task.container;
+    let project = service.spec.compose.as_ref().map(|origin| origin.project.as_str());
+
+    companion_names(container).filter(move |name| companions(tables, project, container).all(|(own, _)| own != *name))
+}
+
+fn companion_names(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     let namespaces = &container.namespaces;
     let shared = [&namespaces.pid, &namespaces.ipc, &namespaces.uts].into_iter().filter_map(|mode| match mode {
         NamespaceMode::Container(name) => Some(name.as_str()),
@@ -283,11 +309,7 @@ fn companions<'a>(
     };
     let named = container.volumes_from.iter().chain(&container.links);
     let named = named.map(|text| text.split(':').next().unwrap_or(text));
-    shared.chain(network).chain(named).filter_map(move |name| {
-        let mut services = tables.services().by(RecordIndex::Project, project?);
-        let service = services.find(|service| container_name(service, 1) == name)?;
-        Some((name, &**service))
-    })
+    shared.chain(network).chain(named)
 }
 
 /// Returns the node of a service's first container, once that has been created.

@@ -1,10 +1,12 @@
 //! Decides which nodes a task belongs to, before the scheduler looks at their resources.
 //!
 //! - `affinity` keeps a task beside the container whose namespaces or mounts it shares, and near its last container.
+//! - `bridges` keeps it with the services that it can only reach on one node.
 //! - `data` keeps it with all that its slot has written; `volumes` is the part about named volumes, which tasks share.
 //! - `inventory` knows which nodes have which volumes, and which volumes and images are needed.
 //! - `generations` decides which copy of a volume counts, where the nodes know more than the records.
 //! - `moves` knows which volumes are being moved, and which leave a node that is drained.
+//! - `prerequisites` lists what a node must have before a service's data is taken there.
 //! - `checkpoints` holds tasks back while their volumes are copied or restored for an update with `undo_data`.
 //! - `awaited` keeps a service's resources for it between two of its tasks.
 //! - `succession` refuses a change after which a task could not start where its data is.
@@ -14,6 +16,7 @@
 
 mod affinity;
 pub(crate) mod awaited;
+pub(crate) mod bridges;
 pub(crate) mod checkpoints;
 pub(crate) mod data;
 pub(crate) mod generations;
@@ -21,6 +24,7 @@ pub(crate) mod inventory;
 pub(crate) mod moves;
 mod overlap;
 pub(crate) mod partitions;
+pub(crate) mod prerequisites;
 mod rebalance;
 mod returning;
 mod stranded;

@@ -9,7 +9,7 @@ use hoist_proto::{
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::affinity::is_bound_to_nodes;
+use super::{affinity::is_bound_to_nodes, bridges};
 use crate::marks::MOVED_SPEC_HASH;
 
 /// Marks tasks of a service for replacement, as in an update; the scheduler then places the new tasks on nodes that
@@ -35,7 +35,8 @@ pub(crate) fn rebalance(tx: &mut Tx<'_>, service: &Service) -> Result<usize, Sto
 fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
     let probe = tables.tasks_of(&service.id).find(|task| task.desired == TaskState::Running).cloned();
     // A task that is bound to its data or to another container would return to where it is.
-    let Some(probe) = probe.filter(|task| !is_bound_to_nodes(tables, task)) else { return Vec::new() };
+    let is_free = |task: &Task| !is_bound_to_nodes(tables, task) && bridges::neighbours(tables, task).is_empty();
+    let Some(probe) = probe.filter(|task| is_free(task)) else { return Vec::new() };
     let needs = TaskRequirements::of(&probe);
     let mut counts: BTreeMap<NodeId, Vec<TaskId>> = tables
         .nodes()

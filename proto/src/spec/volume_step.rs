@@ -7,6 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::{BackupPolicy, BackupTarget, Claim, PlannedMounts, backup_step::BackupRequest};
 use crate::id::ServiceId;
 
+/// What must exist on a node for a service to start there, and is not the cluster's to create.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NodePrerequisites {
+    pub service: String,
+    /// External networks.
+    pub networks: Vec<String>,
+    /// The paths of device files.
+    pub devices: Vec<String>,
+    /// Containers that it links, or with which it shares namespaces or mounts.
+    pub containers: Vec<String>,
+}
+
 /// The body of `POST /hoist/v1/volumes/step`. `id` is that of a move or of a [`super::DataCheckpoint`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -15,9 +27,12 @@ pub enum VolumeStep {
     Examine {
         volumes: Vec<String>,
     },
+    /// Fails if the node cannot take these volumes and their services. Nodes before 0.22 check only the volumes.
     CheckRoom {
         volumes: Vec<String>,
         bytes: u64,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        users: Vec<NodePrerequisites>,
     },
     Seal {
         id: String,

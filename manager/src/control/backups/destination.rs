@@ -324,8 +324,8 @@ impl RestorePlanner<'_> {
     }
 }
 
-/// Warns if a service has to follow its restored data to a node on which it cannot start now.
-pub(super) fn unsuitable_node(tables: &Tables, restored: &RestoredPart) -> Option<String> {
+/// Returns a task for each replica that has to follow its restored data to another node.
+pub(super) fn followers(tables: &Tables, restored: &RestoredPart) -> Vec<Task> {
     let part = &restored.snapshot.note.part;
     let follower = |owner: &PartOwner| {
         let service =
@@ -333,9 +333,13 @@ pub(super) fn unsuitable_node(tables: &Tables, restored: &RestoredPart) -> Optio
         let has_to_move = claim_of(tables, part, owner).is_some_and(|record| record.node != restored.node);
         has_to_move.then(|| new_task(service, owner.replica.slot, Some(restored.node.clone()), TaskId::random()))
     };
-    let followers: Vec<Task> = part.owners.iter().filter(|_| restored.is_in_place).filter_map(follower).collect();
+    part.owners.iter().filter(|_| restored.is_in_place).filter_map(follower).collect()
+}
 
-    let why = awaited::why_cannot_start(tables, &followers)?;
+/// Warns if a service has to follow its restored data to a node on which it cannot start now.
+pub(super) fn unsuitable_node(tables: &Tables, restored: &RestoredPart) -> Option<String> {
+    let part = &restored.snapshot.note.part;
+    let why = awaited::why_cannot_start(tables, &followers(tables, restored))?;
     Some(format!(
         "{} is restored on node {}, but {why}; the service waits until that changes, or until you run \"hoist volume move\"",
         part.name(),

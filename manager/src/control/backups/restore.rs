@@ -12,10 +12,10 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tables, Tx};
 use hoist_toolbox::chain;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{
-    destination::{check_no_remote_writer, check_not_returned, owner_tasks, volumes_elsewhere},
+    destination::{check_no_remote_writer, check_not_returned, followers, owner_tasks, volumes_elsewhere},
     jobs, lost_node,
     runner::{JobRun, RETRY_DELAY, abandonment},
     session::{BackupNodes, JobError, STALL_TIMEOUT, is_older},
@@ -29,7 +29,7 @@ use crate::{
         checkpoints::forget_lost_copies,
         replaced_copies::{note_holder, note_restored_volume},
     },
-    placement::why_device_is_withheld,
+    placement::{prerequisites, why_device_is_withheld},
     tasks,
 };
 
@@ -49,6 +49,8 @@ impl<N: BackupNodes> JobRun<'_, N> {
             if self.view(|tables| is_older(tables, &restored.node)) {
                 continue;
             }
+            self.warn_of_missing_prerequisites(restored).await?;
+
             let call = DownloadSnapshot {
                 target: self.control.backup_target(&restored.target)?,
                 snapshot: restored.snapshot.id.clone(),
@@ -94,6 +96,27 @@ impl<N: BackupNodes> JobRun<'_, N> {
             Ok(())
         })
         .await
+    }
+
+    /// Warns if a service cannot start on the node to which it follows its data. Its own node is down, so that loses nothing.
+    async fn warn_of_missing_prerequisites(&self, restored: &RestoredPart) -> Result<(), JobError> {
+        let users: Vec<_> = self.view(|tables| {
+            let tasks = followers(tables, restored);
+            let services = tasks.iter().filter_map(|task| tables.services().get(&task.service));
+            services.map(|service| prerequisites::of_service(tables, service)).collect()
+        });
+        if users.is_empty() {
+            return Ok(());
+        }
+
+        let question = VolumeStep::CheckRoom { volumes: Vec::new(), bytes: 0, users };
+        match timeout(STALL_TIMEOUT, self.session.nodes.send(&restored.node, question)).await {
+            Ok(Err(refusal @ VolumeStepError::Refused { .. })) => {
+                self.warn(vec![format!("a service cannot start beside its restored data yet: {refusal}")]).await
+            }
+            // The download reports a node that does not answer.
+            _ => Ok(()),
+        }
     }
 
     /// Ends the job. It fails only if that cannot be recorded.

@@ -217,8 +217,8 @@ fn fit(planner: &mut ProjectPlanner<'_>, wanted: &NetworkSpec, external: bool) -
             spec.attachable = true;
         }
         "bridge" if planner.tables.nodes().len() > 1 => planner.warn(format!(
-            "network {:?} has the driver bridge: its containers reach only those on the same node; leave the driver \
-             out, or use overlay, for one that spans nodes",
+            "network {:?} has the driver bridge: its containers reach only those on the same node, so they are kept \
+             together where they fit; leave the driver out, or use overlay, for one that spans nodes",
             spec.name
         )),
         _ => {}

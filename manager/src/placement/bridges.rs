@@ -1,0 +1,243 @@
+//! Keeps together the services of a network with `driver: bridge`, which connects only the containers of one node.
+//!
+//! This is a preference: a task that has no room beside its neighbours runs elsewhere, since it may not need them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hoist_proto::{
+    id::{NetworkId, NodeId, TaskId},
+    label,
+    spec::{NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec, TaskState},
+};
+use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
+use hoist_store::Tables;
+
+use super::{AffinityResolver, NodeAffinity, awaited, is_bound_to_nodes};
+use crate::{
+    claims,
+    tasks::{is_lost, new_task},
+};
+
+/// Returns a task's bridges. One that belongs to no project is set up on each node on purpose.
+fn bridges<'a>(tables: &'a Tables, task: &'a TaskSpec) -> impl Iterator<Item = &'a NetworkId> {
+    task.networks.iter().filter(|id| {
+        tables.networks().get(id).is_some_and(|network| network.project.is_some() && network.spec.driver == "bridge")
+    })
+}
+
+/// Returns whether a service leaves it to the cluster how its tasks are spread.
+fn may_gather(service: &Service) -> bool {
+    let spec = &service.spec;
+
+    matches!(spec.mode, ServiceMode::Replicated { .. })
+        && spec.lifecycle != ServiceLifecycle::Removed
+        && spec.task.placement.spread.is_empty()
+        && !spec.labels.contains_key(label::JOB)
+}
+
+/// Returns the other services that share a bridge with a task's, directly or through each other.
+pub(crate) fn neighbours<'a>(tables: &'a Tables, task: &'a Task) -> Vec<&'a Service> {
+    let mut unvisited: Vec<&NetworkId> = bridges(tables, &task.spec).collect();
+    let gathers = || tables.services().get(&task.service).is_some_and(|own| may_gather(own));
+    if unvisited.is_empty() || tables.nodes().len() < 2 || !gathers() {
+        return Vec::new();
+    }
+
+    let services = tables.services().iter().map(AsRef::as_ref);
+    let mut others: Vec<&Service> = services.filter(|other| other.id != task.service && may_gather(other)).collect();
+    let mut found = Vec::new();
+
+    while let Some(network) = unvisited.pop() {
+        for service in others.extract_if(.., |other| other.spec.task.networks.contains(network)) {
+            unvisited.extend(bridges(tables, &service.spec.task).filter(|other| *other != network));
+            found.push(service);
+        }
+    }
+    found
+}
+
+/// Returns the node of each task of a service that has a container, or is getting one.
+fn present_nodes<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = &'a NodeId> {
+    let is_present = |task: &Task| {
+        let is_placed = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
+        is_placed && task.desired <= TaskState::Running && !is_lost(tables, task)
+    };
+    tables.tasks_of(&service.id).filter(move |task| is_present(task)).filter_map(|task| task.node.as_ref())
+}
+
+/// Returns the nodes to which a service could go for the sake of its neighbours.
+fn possible_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
+    let probe = new_task(service, 1, None, TaskId::random());
+    let present: BTreeSet<NodeId> = present_nodes(tables, service).cloned().collect();
+
+    match resolver.find_data(tables, &probe, claims::scope(tables, &probe)) {
+        NodeAffinity::Data { nodes, .. } => nodes.into_iter().collect(),
+        NodeAffinity::Waits(_) | NodeAffinity::Nowhere(_) => {
+            let unstopped = tables.tasks_of(&service.id).filter(|task| !task.status.state.is_final());
+            unstopped.filter_map(|task| task.node.clone()).collect()
+        }
+        // The queue chooses its node.
+        _ if probe.spec.queue.is_some() && !present.is_empty() => present,
+        _ if let Some(node) = &probe.spec.files_on => BTreeSet::from([node.clone()]),
+        _ => {
+            let needs = TaskRequirements::of(&probe);
+            tables.nodes().iter().filter(|node| fits(&needs, node)).map(|node| node.id.clone()).collect()
+        }
+    }
+}
+
+/// How well a node brings a task together with its neighbours. The fields are compared in their order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Closeness {
+    /// The neighbours that could run there.
+    possible: usize,
+    /// The tasks that do, those of its own service included.
+    present: usize,
+}
+
+/// Rates the nodes on which a task could run.
+fn rate_nodes(
+    resolver: &mut AffinityResolver,
+    tables: &Tables,
+    task: &Task,
+    neighbours: &[&Service],
+) -> BTreeMap<NodeId, Closeness> {
+    let Some(own) = tables.services().get(&task.service) else { return BTreeMap::new() };
+    let is_up = |id: &NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Ready);
+    let candidates = possible_nodes(resolver, tables, own).into_iter().filter(is_up);
+    let mut ratings: BTreeMap<NodeId, Closeness> = candidates.map(|node| (node, Closeness::default())).collect();
+
+    for node in neighbours.iter().flat_map(|service| possible_nodes(resolver, tables, service)) {
+        ratings.entry(node).and_modify(|rating| rating.possible += 1);
+    }
+    for node in neighbours.iter().copied().chain([&**own]).flat_map(|service| present_nodes(tables, service)) {
+        ratings.entry(node.clone()).and_modify(|rating| rating.present += 1);
+    }
+    ratings
+}
+
+/// Returns the nodes that a waiting task should try first, or none if all are equally good.
+pub(super) fn closest_nodes(resolver: &mut AffinityResolver, tables: &Tables, task: &Task) -> Vec<NodeId> {
+    let neighbours = neighbours(tables, task);
+    if neighbours.is_empty() {
+        return Vec::new();
+    }
+
+    let ratings = rate_nodes(resolver, tables, task, &neighbours);
+    if ratings.values().min() == ratings.values().max() {
+        return Vec::new();
+    }
+
+    let best = ratings.values().max().copied();
+    ratings.into_iter().filter(|(_, rating)| Some(*rating) == best).map(|(node, _)| node).collect()
+}
+
+/// Returns whether a task should follow neighbours that cannot come to its node. Its successor must be sure to get there,
+/// or it would be replaced without end.
+pub(crate) fn is_cut_off(tables: &Tables, task: &Task) -> bool {
+    let Some(own) = task.node.as_ref().filter(|_| task.spec.queue.is_none()) else { return false };
+    let neighbours = neighbours(tables, task);
+    let occupied: BTreeSet<&NodeId> = neighbours.iter().flat_map(|service| present_nodes(tables, service)).collect();
+    if occupied.iter().all(|node| *node == own) || is_bound_to_nodes(tables, task) {
+        return false;
+    }
+
+    let ratings = rate_nodes(&mut AffinityResolver::default(), tables, task, &neighbours);
+    let Some((here, best)) = ratings.get(own).zip(ratings.values().max()) else { return false };
+    let mut closest = ratings.iter().filter(|(_, rating)| *rating == best).map(|(node, _)| node);
+
+    best.possible > here.possible
+        && closest
+            .any(|node| occupied.contains(node) && !task.rejected_on.contains(node) && has_room(tables, task, node))
+}
+
+fn has_room(tables: &Tables, task: &Task, node: &NodeId) -> bool {
+    let Some(service) = tables.services().get(&task.service) else { return false };
+    let mut snapshot = SchedulerSnapshot::of(tables);
+    for stand_in in awaited::with_data(tables) {
+        snapshot.keep_room(&stand_in);
+    }
+
+    snapshot.place(&new_task(service, task.slot, Some(node.clone()), TaskId::random())).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use hoist_proto::spec::{Availability, Node};
+
+    use super::*;
+    use crate::testing::TestControlPlane;
+
+    /// `proxy` reaches `db` only through `web`. `DB` stands for further keys.
+    const FILE: &str = "
+services:
+  proxy: {image: proxy, networks: [front]}
+  web: {image: web, networks: [front, back], scale: 3}
+  db: {image: db, networks: [back], DB}
+networks: {front: {driver: bridge}, back: {driver: bridge}}
+";
+
+    async fn deploy(world: &TestControlPlane, file: &str) {
+        world.up(file).await;
+        world.run().await;
+    }
+
+    /// Returns the names of the nodes on which the services with this prefix run.
+    fn hosts(world: &TestControlPlane, prefix: &str) -> Vec<String> {
+        world.store.view(|tables| {
+            let services = tables.services().iter().filter(|service| service.spec.name.starts_with(prefix));
+            let nodes: BTreeSet<&NodeId> = services.flat_map(|service| present_nodes(tables, service)).collect();
+            let mut names = Vec::from_iter(nodes.into_iter().map(|node| crate::tasks::node_name(tables, node)));
+            names.sort();
+            names
+        })
+    }
+
+    fn on(node: &str) -> String {
+        format!("deploy: {{placement: {{constraints: [node.hostname=={node}]}}}}")
+    }
+
+    #[tokio::test]
+    async fn the_services_of_a_bridge_start_and_leave_together() {
+        let world = TestControlPlane::new(4).await;
+        deploy(&world, &FILE.replace("DB", "init: true")).await;
+        let before = hosts(&world, "demo_");
+        assert_eq!(before.len(), 1, "{}", world.describe());
+
+        let node = world.store.view(|tables| tables.tasks().iter().find_map(|task| task.node.clone())).unwrap();
+        let drain = |node: &mut Node| node.spec.availability = Availability::Drain;
+        world.store.update(|tx| tx.modify::<Node>(&node, drain)).await.unwrap();
+        world.run().await;
+
+        let after = hosts(&world, "demo_");
+        assert!(after.len() == 1 && after != before, "{}", world.describe());
+    }
+
+    #[tokio::test]
+    async fn they_follow_the_one_that_has_no_choice() {
+        let world = TestControlPlane::new(4).await;
+
+        for node in ["node3", "node2"] {
+            deploy(&world, &FILE.replace("DB", &on(node))).await;
+            assert_eq!(hosts(&world, "demo_"), [node], "{}", world.describe());
+        }
+    }
+
+    #[tokio::test]
+    async fn replicas_that_have_no_room_there_stay_where_they_are() {
+        let world = TestControlPlane::new(4).await;
+        let one_per_node = "scale: 3, deploy: {placement: {max_replicas_per_node: 1}}";
+        deploy(&world, &FILE.replace("DB", &on("node3")).replace("scale: 3", one_per_node)).await;
+
+        assert_eq!(hosts(&world, "demo_web").len(), 3, "{}", world.describe());
+        assert_eq!(world.store.view(|tables| tables.tasks().len()), 5, "{}", world.describe());
+    }
+
+    #[tokio::test]
+    async fn a_service_that_is_alone_on_its_bridge_is_spread() {
+        let world = TestControlPlane::new(3).await;
+        deploy(&world, "{services: {web: {image: web, scale: 3}}, networks: {default: {driver: bridge}}}").await;
+
+        assert_eq!(hosts(&world, "demo_web").len(), 3, "{}", world.describe());
+    }
+}
