@@ -20,6 +20,7 @@ mod job_output;
 mod job_users;
 mod jobs;
 mod lab;
+mod local_networks;
 mod lost_nodes;
 mod membership;
 mod morning;
