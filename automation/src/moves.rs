@@ -1,6 +1,7 @@
 //! Takes volumes to other nodes, on request and when their node is drained.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
@@ -110,7 +111,7 @@ impl VolumeNodes for Leader {
     }
 }
 
-/// Requests the moves of volumes with `x-hoist-move: on-drain`, each to the suitable node with the most free space.
+/// Requests the moves of volumes with `x-hoist-move: on-drain`.
 async fn drain(leader: &Leader) {
     loop {
         leader.wait_for(|volume: &ClusterVolume| VolumeMove::is_on_drain(&volume.spec.labels) == Ok(true)).await;
@@ -137,15 +138,17 @@ async fn drain(leader: &Leader) {
     }
 }
 
-/// Returns the node with the most free space among those that accept a volume, or else tells users why there is none.
+/// Returns a node that accepts a volume, or else tells users why there is none. It prefers the node of the services on the
+/// same bridge, and then the one with the most free space.
 async fn choose_target<'a>(leader: &Leader, name: &str, nodes: &'a [Node]) -> Result<&'a NodeId, String> {
     let conditions = join_all(nodes.iter().map(|node| hoist_api::condition_of(&leader.state, node))).await;
     let answers = nodes.iter().zip(conditions);
-    let mut by_space: Vec<_> = answers.filter_map(|(node, condition)| Some((condition?.disk_free, &node.id))).collect();
-    by_space.sort();
+    let mut candidates: Vec<_> =
+        answers.filter_map(|(node, condition)| Some((condition?.disk_free, &node.id))).collect();
+    candidates.sort_by_cached_key(|(free, node)| (leader.control.count_cut_off(name, node), Reverse(*free)));
 
     let mut why = "no other node can take it and its services".to_owned();
-    for (_, node) in by_space.into_iter().rev() {
+    for (_, node) in candidates {
         match timeout(TARGET_CHECK_TIMEOUT, leader.control.check_move_target(name, node, leader)).await {
             Ok(Ok(())) => return Ok(node),
             Ok(Err(error)) => why = format!("no other node can take it and its services ({})", chain(&error)),

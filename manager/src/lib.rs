@@ -61,4 +61,5 @@ pub use hoist_raft::RaftLeaderStatus as RaftStatus;
 pub use leader::{LEADER_ADDRESS_KEY, LEADER_NODE_KEY, Leadership};
 pub use manager::{ClusterMembership, Manager, ManagerConfig};
 pub use members::register_raft_member;
+pub use placement::bridges::unreachable_neighbour;
 pub use progress::{ProgressBroadcaster, ProgressEvent};

@@ -17,7 +17,7 @@ use std::{
 
 use hoist_proto::{
     clock::Timestamp,
-    id::RevisionId,
+    id::{NetworkId, RevisionId},
     protocol::Protocol,
     spec::{
         GitCommit, RecordMeta, Revision, RevisionCause, RevisionOutcome, RevisionStatus, Service, ServiceLifecycle,
@@ -109,8 +109,15 @@ pub(crate) fn last_good(history: &[Arc<Revision>]) -> Option<&Arc<Revision>> {
 
     // If the newest revision has only undone a failure, going to the one that it has restored would change nothing.
     let differs = |revision: &&Arc<Revision>| !differences(&revision.services, &newest.services).is_empty();
-    let has_undone_failure = newest.is_good() && last.number + 1 < newest.number && !differs(&last);
+    let has_same_networks = networks_of(last) == networks_of(newest);
+    let has_undone_failure =
+        newest.is_good() && last.number + 1 < newest.number && !differs(&last) && has_same_networks;
     if has_undone_failure { good.find(differs).or(Some(last)) } else { Some(last) }
+}
+
+/// A network gets another id whenever its settings change.
+fn networks_of(revision: &Revision) -> BTreeSet<&NetworkId> {
+    revision.services.iter().flat_map(|spec| &spec.task.networks).collect()
 }
 
 /// Notes a project's state before a change. One that has no history gets a revision, so that the change can be undone.

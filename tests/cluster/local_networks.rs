@@ -79,3 +79,61 @@ fn a_container_that_was_connected_by_hand_stays_on_a_network_that_is_replaced() 
     assert_eq!(shop.m1("network inspect -f {{.Driver}} shop_default").ok().trim(), "overlay");
     is_connected();
 }
+
+#[test]
+fn a_drain_takes_the_volumes_of_one_bridge_to_one_node_and_a_move_says_what_it_separates() {
+    let shop = ShopLab::new(1, 2);
+    let file = FILE.replace("NETWORK", "{driver: bridge}").replace("scale: 2", "scale: 1");
+    shop.up(&file).ok();
+    let second = if shop.node_of("shop_db") == "w1" { "w2" } else { "w1" };
+    shop.m1(&format!("volume move shop_data {second}")).ok();
+    assert!(wait_until(|| shop.nodes_of("shop_web") == [second]));
+
+    let with_volume = file.replace("scale: 1", "volumes: ['cache:/cache']");
+    shop.up(&with_volume.replace("volumes: {", "volumes: {cache: {x-hoist-move: on-drain}, ")).ok();
+    assert_eq!(shop.node_of("shop_web"), second, "a new volume does not take it back to an earlier node");
+
+    shop.m1(&format!("node update --availability drain --wait {second}")).ok();
+    assert_eq!(shop.node_of("shop_web"), shop.node_of("shop_db"));
+
+    shop.m1(&format!("node update --availability active {second}")).ok();
+    let moves = || {
+        let output = shop.m1(&format!("volume move shop_data {second}"));
+        assert!(output.code != 0 || output.stderr.contains("service shop_web is tied to another node"), "{output:#?}");
+        output.code == 0
+    };
+    assert!(wait_until(moves), "the drain's own move has to end first");
+    shop.wait_for("m1", "system check", "cannot reach a service on its network");
+}
+
+#[test]
+fn a_replica_in_the_queue_starts_beside_the_data_on_its_bridge() {
+    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": 1 } } });
+    let shop = ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "2"]));
+    let file = FILE.replace("NETWORK", "{driver: bridge}").replace("scale: 2", "gpus: [{count: 1}], x-hoist-queue: {}");
+    shop.write("compose.yaml", &file);
+    shop.m1("up -d db").ok();
+    if shop.node_of("shop_db") != "w2" {
+        shop.m1("volume move shop_data w2").ok();
+    }
+
+    shop.m1("up -d --wait").ok();
+    assert_eq!(shop.node_of("shop_web"), "w2");
+    assert!(shop.m1("job logs 1").stderr.contains("is the replica"));
+
+    shop.m1("node update --availability drain --wait w2").ok();
+    assert_eq!(shop.node_of("shop_web"), shop.node_of("shop_db"));
+}
+
+#[test]
+fn a_drain_warns_of_an_external_network_that_no_other_node_is_known_to_have() {
+    let shop = ShopLab::new(1, 1);
+    shop.m1("network create edge").ok();
+    shop.m1("node update --availability pause w1").ok();
+    shop.write("compose.yaml", &FILE.replace("NETWORK", "{name: edge, external: true}"));
+    shop.m1("up -d web").ok();
+    shop.m1("node update --availability active w1").ok();
+
+    let drain = shop.m1("node update --availability drain m1");
+    assert!(drain.stderr.contains("no other node is known to have its network edge"), "{drain:#?}");
+}

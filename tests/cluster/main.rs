@@ -24,6 +24,7 @@ mod local_networks;
 mod lost_nodes;
 mod membership;
 mod morning;
+mod network_changes;
 mod notifications;
 mod operator;
 mod overlay;

@@ -20,13 +20,26 @@ pub(super) struct Guest {
     attachment: NetworkAttachment,
 }
 
+async fn members(engine: &Engine, network: &str) -> Result<Vec<Container>, String> {
+    let running = engine.list(ContainerListOptions::default()).await.map_err(|error| chain(&error))?;
+    let is_member = |container: &Container| container.endpoints.iter().any(|end| end.network_name == network);
+    Ok(running.into_iter().filter(is_member).collect())
+}
+
+fn is_task(container: &Container) -> bool {
+    container.spec.labels.contains_key(label::TASK)
+}
+
+/// Returns whether containers of services are still on a network.
+pub(super) async fn has_tasks(engine: &Engine, network: &str) -> bool {
+    members(engine, network).await.is_ok_and(|members| members.iter().any(is_task))
+}
+
 impl NetworkGuests {
     /// Disconnects the guests of a network once its tasks have left. Returns whether there were any.
     pub(super) async fn disconnect(&mut self, engine: &Engine, network: &str) -> Result<bool, String> {
-        let running = engine.list(ContainerListOptions::default()).await.map_err(|error| chain(&error))?;
-        let is_member = |container: &Container| container.endpoints.iter().any(|end| end.network_name == network);
-        let members: Vec<Container> = running.into_iter().filter(is_member).collect();
-        if members.is_empty() || members.iter().any(|member| member.spec.labels.contains_key(label::TASK)) {
+        let members = members(engine, network).await?;
+        if members.is_empty() || members.iter().any(is_task) {
             return Ok(false);
         }
 

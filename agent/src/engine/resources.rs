@@ -17,7 +17,7 @@ use hoist_proto::{
 use hoist_toolbox::chain;
 use tokio::sync::{Mutex, Notify, RwLock};
 
-use super::network_guests::NetworkGuests;
+use super::network_guests::{NetworkGuests, has_tasks};
 use crate::progress::ProgressPublisher;
 
 /// How long to wait until a network that is to be replaced is no longer in use.
@@ -248,7 +248,8 @@ impl NodeResources {
             }
             Err(error) => {
                 tracing::info!(network = name, error = chain(&error), "cannot remove a network now");
-                if first {
+                // A record that goes before its tasks is being replaced, and they are about to leave.
+                if first && !has_tasks(&self.inner.engine, &name).await {
                     self.inner.progress.publish_resource_state(&resource, "Error", Some(chain(&error)));
                 }
                 pending.networks.insert(record.id.clone(), record);

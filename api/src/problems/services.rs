@@ -53,6 +53,19 @@ pub(super) fn find(tables: &Tables, now: Timestamp, findings: &mut Findings) {
                 .notify_after(if state == CANNOT_START { WAITING_DELAY_SECONDS } else { FAILURE_DELAY_SECONDS });
         }
 
+        if let Some(other) = hoist_manager::unreachable_neighbour(tables, service) {
+            let detail = format!(
+                "{} runs on another node, and their network is a bridge; remove \"driver: bridge\" to let it span nodes",
+                other.spec.name
+            );
+            findings
+                .add(format!("bridge/{name}"), Topic::Failed, &subject, "cannot reach a service on its network")
+                .because(detail)
+                .in_project(project)
+                .warning()
+                .notify_after(WAITING_DELAY_SECONDS);
+        }
+
         let follow_error = tables.automation().and_then(|automation| automation.follow_errors.get(&service.id));
         if let Some(error) = follow_error.filter(|_| service.spec.follow.is_some()) {
             let image = &service.spec.task.container.image;

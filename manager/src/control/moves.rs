@@ -18,7 +18,7 @@ use hoist_store::{Tables, Tx};
 use super::{ControlApi, ControlError, notifications::change_automation};
 use crate::{
     jobs::replicas,
-    placement::{awaited, checkpoints, inventory, moves, partitions},
+    placement::{awaited, bridges, checkpoints, inventory, moves, partitions},
     protocol_version,
     tasks::{new_task, node_name},
 };
@@ -162,15 +162,28 @@ impl ControlApi {
         self.inner.store.wait_for(outcome).await
     }
 
-    /// Names the services that have moved with a volume, and are not ready yet.
+    /// Names the services that have moved with a volume and are not ready yet, and those that they no longer reach.
     pub fn warnings_after_move(&self, name: &str) -> Vec<String> {
         self.inner.store.view(|tables| {
             let Some(node) = moves::location(tables, name) else { return Vec::new() };
             let volumes = Vec::from_iter(moves::group(tables, name, node));
 
             let warning = |service| format!("service {service} is not ready yet; see \"hoist service ps {service}\"");
-            moves::starting_users(tables, node, &volumes).into_iter().map(warning).collect()
+            let starting = moves::starting_users(tables, node, &volumes).into_iter().map(warning);
+
+            let cut_off = bridges::left_behind(tables, name, node).into_iter().map(|service| {
+                format!(
+                    "service {service} is tied to another node, so their bridge network no longer connects it to the \
+                     services of this volume; move its volumes too, or remove \"driver: bridge\""
+                )
+            });
+            starting.chain(cut_off).collect()
         })
+    }
+
+    /// Counts the services that a move would cut off from those of the volume.
+    pub fn count_cut_off(&self, name: &str, to: &NodeId) -> usize {
+        self.inner.store.view(|tables| bridges::left_behind(tables, name, to).len())
     }
 
     /// Returns the volumes that are to leave drained nodes, each with the nodes that could take it. Of those that move

@@ -12,7 +12,7 @@ use super::{ControlApi, ControlError};
 use crate::{
     claims,
     networks::mesh,
-    placement::{inventory, why_bound},
+    placement::{inventory, prerequisites, why_bound},
     protocol_version,
     tasks::{displayed, may_be_running, orphan_tasks},
 };
@@ -70,7 +70,8 @@ impl ControlApi {
         self.inner.store.view(|tables| {
             let node = find(tables, name)?;
             let tasks = tables.tasks_on(&node.id).filter(|task| may_be_running(tables, task));
-            Ok(tasks.map(|task| ActiveTask { name: task.name.clone(), cannot_move: why_bound(tables, task) }).collect())
+            let why = |task| why_bound(tables, task).or_else(|| prerequisites::why_may_not_move(tables, task));
+            Ok(tasks.map(|task| ActiveTask { name: task.name.clone(), cannot_move: why(task) }).collect())
         })
     }
 

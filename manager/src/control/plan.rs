@@ -362,6 +362,7 @@ impl PlanWrites {
             }
             tx.put(service)?;
         }
+        self.remove_networks.iter().try_for_each(|old| networks::carry_over(tx, old))?;
         for task in &self.end {
             tx.modify::<Task>(task, |task| task.desired = TaskState::Shutdown)?;
         }

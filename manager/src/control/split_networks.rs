@@ -14,8 +14,7 @@ use hoist_toolbox::chain;
 
 use super::{ControlApi, ControlError, plan::exact_image};
 use crate::{
-    hash::spec_hash,
-    networks::is_cluster,
+    networks::{is_cluster, replacement},
     placement,
     tasks::{is_lost, unfinished_one_shot},
 };
@@ -51,24 +50,18 @@ fn replace_by_overlay(tx: &mut Tx<'_>, local: &ClusterNetwork) -> Result<(), Con
     let spec = NetworkSpec { driver: OVERLAY_DRIVER.to_owned(), attachable: true, ..local.spec.clone() };
     let overlay = ClusterNetwork { id: NetworkId::random(), meta: RecordMeta::default(), spec, ..local.clone() };
 
-    let mut services: Vec<Service> = users(tx, &local.id).map(|service| Service::clone(service)).collect();
+    let moved = users(tx, &local.id).filter_map(|service| replacement::moved_to(service, &local.id, &overlay.id));
+    let mut services: Vec<Service> = moved.collect();
     for service in &mut services {
-        check_can_be_interrupted(tx, service)?;
-        service.spec.task.image = exact_image(tx, service);
-        for definition in service.previous.as_deref_mut().into_iter().chain([&mut service.spec]) {
-            definition.task.networks.iter_mut().filter(|id| **id == local.id).for_each(|id| *id = overlay.id.clone());
-        }
-        service.spec_hash = spec_hash(&service.spec);
+        let Some(before) = tx.services().get(&service.id) else { continue };
+        check_can_be_interrupted(tx, before)?;
+        service.spec.task.image = exact_image(tx, before);
         placement::check_change(tx, service).map_err(ControlError::Precondition)?;
     }
 
     tx.remove::<ClusterNetwork>(&local.id)?;
     tx.put(overlay)?;
-    for service in services {
-        keep_results(tx, &service)?;
-        tx.put(service)?;
-    }
-    Ok(())
+    Ok(services.into_iter().try_for_each(|service| replacement::store(tx, service))?)
 }
 
 /// Refuses to interrupt a migration, or an update whose writes may still have to be undone.
@@ -85,18 +78,6 @@ fn check_can_be_interrupted(tables: &Tables, service: &Service) -> Result<(), Co
         Some(task) => Err(ControlError::Precondition(format!("container {} has yet to complete", task.name))),
         None => Ok(()),
     }
-}
-
-/// Keeps the tasks that have exited, such as migrations, from running again for a changed definition.
-fn keep_results(tx: &mut Tx<'_>, changed: &Service) -> Result<(), ControlError> {
-    let Some(before) = tx.services().get(&changed.id).cloned() else { return Ok(()) };
-    let has_exited = |task: &Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed);
-    let exited = tx.tasks_of(&changed.id).filter(|task| has_exited(task) && task.spec_hash == before.spec_hash);
-
-    for id in exited.map(|task| task.id.clone()).collect::<Vec<_>>() {
-        tx.modify::<Task>(&id, |task| task.spec_hash = changed.spec_hash.as_str().into())?;
-    }
-    Ok(())
 }
 
 impl ControlApi {

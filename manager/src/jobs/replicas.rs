@@ -17,7 +17,7 @@ use hoist_store::{StoreError, Tables, Tx};
 use super::{JobRequestError, QueuePassView, check, owners, site, submit::next_numbers};
 use crate::{
     placement::{
-        AffinityResolver, NodeAffinity, data,
+        AffinityResolver, NodeAffinity, bridges, data,
         inventory::DataNodes,
         partitions::{is_in_partition, members},
         place_with_data, why_predecessor_stays,
@@ -219,10 +219,10 @@ pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId, n
 ///
 /// # Errors
 /// Says why there is none, or why the queue may give it none of them.
-pub(crate) fn bound_nodes(tables: &Tables, task: &Task) -> Result<DataNodes, String> {
+pub(crate) fn bound_nodes(tables: &Tables, task: &Task, now: Timestamp) -> Result<DataNodes, String> {
     let nodes = candidate_nodes(tables, task)?;
     let NodeAffinity::Data { data, .. } = AffinityResolver::default().find(tables, task) else {
-        return Ok(DataNodes { nodes, volumes: Vec::new() });
+        return Ok(DataNodes { nodes: prefer_neighbours(tables, task, nodes, now), volumes: Vec::new() });
     };
 
     if !nodes.iter().filter_map(|id| tables.nodes().get(id)).any(|node| is_in_partition(tables, task, node)) {
@@ -230,6 +230,15 @@ pub(crate) fn bound_nodes(tables: &Tables, task: &Task) -> Result<DataNodes, Str
         return Err(format!("its {data} is on node {}, which is not in its partition", names.join(", ")));
     }
     Ok(DataNodes { nodes, volumes: vec![data.source] })
+}
+
+/// Narrows a replica's nodes to those of its neighbours on a bridge, if it can start there without waiting.
+fn prefer_neighbours(tables: &Tables, task: &Task, nodes: BTreeSet<NodeId>, now: Timestamp) -> BTreeSet<NodeId> {
+    let is_allowed =
+        |id: &NodeId| nodes.contains(id) && tables.nodes().get(id).is_some_and(|node| may_use(tables, task, node, now));
+    let closest: BTreeSet<NodeId> = bridges::closest_with_room(tables, task).into_iter().filter(is_allowed).collect();
+
+    if closest.is_empty() { nodes } else { closest }
 }
 
 /// Returns the nodes on which the scheduler would place a task if they had room for it. The queue does not know about

@@ -3,6 +3,7 @@
 mod allocation;
 pub(crate) mod mesh;
 pub(crate) mod proxy_ports;
+pub(crate) mod replacement;
 mod subnets;
 
 use hoist_store::Tables;

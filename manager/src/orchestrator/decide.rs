@@ -193,6 +193,7 @@ pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Opti
     if node.spec.availability == Availability::Drain
         && !is_left_to_queue
         && placement::moves::moved_with(tables, task).is_none()
+        && placement::bridges::awaited_neighbour(tables, task).is_none()
     {
         return Some("its node is drained");
     }

@@ -92,7 +92,8 @@ impl DirtyServices {
         for event in &commit.events {
             if let Some((before, after)) = event.of::<Task>() {
                 self.unused |= after.is_none();
-                if let Some(placed) = after.filter(|after| before.is_some_and(|before| before.node != after.node)) {
+                let was_waiting = before.is_some_and(|task| task.status.state < TaskState::Assigned);
+                if let Some(placed) = after.filter(|task| was_waiting && task.status.state >= TaskState::Assigned) {
                     self.neighbours(tables, placed);
                 }
                 if before.zip(after).is_some_and(|(before, after)| is_routine(memory, tables, before, after)) {

@@ -228,6 +228,9 @@ pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
         let failure = tables.automation().and_then(|automation| automation.failed_moves.get(&volume));
         return failure.map(|failure| format!("its volume {volume} could not be moved: {}", failure.why));
     }
+    if let Some(neighbour) = bridges::awaited_neighbour(tables, task) {
+        return why_bound(tables, neighbour).map(|why| format!("it stays with {}, and {why}", neighbour.name));
+    }
     if let Some(data) = data::tie(tables, task).filter(|_| task.slot != 0) {
         return Some(format!("its {data} is on this node"));
     }

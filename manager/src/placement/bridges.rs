@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     label,
-    spec::{NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec, TaskState},
+    spec::{Availability, NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec, TaskState},
 };
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
 use hoist_store::Tables;
 
-use super::{AffinityResolver, NodeAffinity, awaited, is_bound_to_nodes};
+use super::{AffinityResolver, NodeAffinity, awaited, data, is_bound_to_nodes, moves, volumes};
 use crate::{
     claims,
     tasks::{is_lost, new_task},
@@ -69,6 +69,13 @@ fn present_nodes<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<
 fn possible_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
     let probe = new_task(service, 1, None, TaskId::random());
     let present: BTreeSet<NodeId> = present_nodes(tables, service).cloned().collect();
+
+    // Nothing can start on a drained node, so what counts is where the data is going.
+    let is_drained = |id| tables.nodes().get(id).is_some_and(|node| node.spec.availability == Availability::Drain);
+    let moving = volumes::names_of(tables, &probe).find_map(|name| moves::move_of(tables, &name));
+    if let Some(moving) = moving.filter(|moving| is_drained(&moving.from)) {
+        return BTreeSet::from([moving.to.clone()]);
+    }
 
     match resolver.find_data(tables, &probe, claims::scope(tables, &probe)) {
         NodeAffinity::Data { nodes, .. } => nodes.into_iter().collect(),
@@ -149,6 +156,62 @@ pub(crate) fn is_cut_off(tables: &Tables, task: &Task) -> bool {
     best.possible > here.possible
         && closest
             .any(|node| occupied.contains(node) && !task.rejected_on.contains(node) && has_room(tables, task, node))
+}
+
+/// Returns a neighbour's task that stays on a drained node until its volume has moved. This task would not reach it from
+/// anywhere else, so it stays as long.
+pub(crate) fn awaited_neighbour<'a>(tables: &'a Tables, task: &'a Task) -> Option<&'a Task> {
+    let node = task.node.as_ref().filter(|_| task.spec.queue.is_none())?;
+    let neighbours = neighbours(tables, task);
+    if neighbours.is_empty() || data::tie(tables, task).is_some() {
+        return None;
+    }
+
+    let runs = |service: &&Service| service.spec.lifecycle == ServiceLifecycle::Running && !service.spec.is_asleep();
+    let has_yet_to_move = |other: &&Task| {
+        let volume = moves::moved_with(tables, other).filter(|_| other.node.as_ref() == Some(node));
+        volume.is_some_and(|name| moves::location(tables, &name) == Some(node))
+    };
+    let tasks = neighbours.into_iter().filter(runs).flat_map(|service| tables.tasks_of(&service.id));
+    tasks.map(AsRef::as_ref).find(has_yet_to_move)
+}
+
+/// Returns the names of the services that would be cut off from a volume's users if that were on this node.
+pub(crate) fn left_behind(tables: &Tables, volume: &str, node: &NodeId) -> BTreeSet<String> {
+    let mut resolver = AffinityResolver::default();
+    let mut names = BTreeSet::new();
+
+    for user in moves::users(tables, volume) {
+        let own = new_task(user, 1, None, TaskId::random());
+        for neighbour in neighbours(tables, &own) {
+            if !possible_nodes(&mut resolver, tables, neighbour).contains(node) {
+                names.insert(neighbour.spec.name.clone());
+            }
+        }
+    }
+    names
+}
+
+/// Returns the closest nodes that have room for a waiting task now.
+pub(crate) fn closest_with_room(tables: &Tables, task: &Task) -> Vec<NodeId> {
+    let mut nodes = closest_nodes(&mut AffinityResolver::default(), tables, task);
+    nodes.retain(|node| !task.rejected_on.contains(node) && has_room(tables, task, node));
+    nodes
+}
+
+/// Returns a service that shares a bridge with this one, and that one of its containers cannot reach.
+pub fn unreachable_neighbour<'a>(tables: &'a Tables, service: &'a Service) -> Option<&'a Service> {
+    let shared: Vec<&NetworkId> = bridges(tables, &service.spec.task).collect();
+    if shared.is_empty() || tables.nodes().len() < 2 || !may_gather(service) {
+        return None;
+    }
+
+    let others =
+        tables.services().iter().map(AsRef::as_ref).filter(|other| other.id != service.id && may_gather(other));
+    others.filter(|other| shared.iter().any(|id| other.spec.task.networks.contains(id))).find(|other| {
+        let theirs: BTreeSet<&NodeId> = present_nodes(tables, other).collect();
+        !theirs.is_empty() && present_nodes(tables, service).any(|node| !theirs.contains(node))
+    })
 }
 
 fn has_room(tables: &Tables, task: &Task, node: &NodeId) -> bool {

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     label,
-    spec::{NodePrerequisites, Service},
+    spec::{NodePrerequisites, Service, Task},
 };
 use hoist_store::Tables;
 
@@ -28,4 +28,16 @@ pub(crate) fn of_service(tables: &Tables, service: &Service) -> NodePrerequisite
         devices: devices.filter(|path| path.starts_with('/')).cloned().collect(),
         containers: unmanaged_companions(tables, service).map(str::to_owned).collect(),
     }
+}
+
+/// Names an external network of a task that no other node is known to have. A node shows that by running a task on it.
+pub(crate) fn why_may_not_move(tables: &Tables, task: &Task) -> Option<String> {
+    let networks = task.spec.networks.iter().filter_map(|id| tables.networks().get(id));
+    let mut external = networks.filter(|network| network.external && task.slot != 0);
+
+    let own = external.find(|network| {
+        let mut users = tables.tasks().iter().filter(|other| other.spec.networks.contains(&network.id));
+        !users.any(|other| other.node != task.node && other.status.running_since.is_some())
+    })?;
+    Some(format!("no other node is known to have its network {}; it starts once one has it", own.spec.name))
 }

@@ -206,6 +206,15 @@ impl<'a> VolumeSearch<'a> {
         claimed.or_else(|| self.slots.newest.get(&self.task.slot))
     }
 
+    /// Returns the slot's node, if it has used this volume there. A volume that is new to the slot ties it to no earlier node.
+    fn node_of_own_copy(&self, volume: &NodeLocalVolume<'_>) -> Option<&NodeId> {
+        let has_mounted = |task: &Task| names_of(self.tables, task).any(|name| name == volume.name);
+        let has_used = |node: &&NodeId| {
+            self.tables.tasks_of(&self.task.service).any(|task| task.node.as_ref() == Some(node) && has_mounted(task))
+        };
+        self.own_node().filter(|node| self.claim.is_some() || has_used(node))
+    }
+
     fn holders(&self, volume: &NodeLocalVolume<'_>) -> Vec<NodeId> {
         let is_external = volume.record.is_some_and(|record| record.external && !record.noted);
         // The volume was created by hand, and not on the node where it was last looked for.
@@ -273,7 +282,7 @@ impl<'a> VolumeSearch<'a> {
         }
 
         let Some((first, nodes)) = known.first() else {
-            return match self.own_node() {
+            return match self.volumes.iter().find_map(|volume| self.node_of_own_copy(volume)) {
                 // Older versions did not record where the volume is, and a `down` that was cut short loses the record.
                 Some(own) => on_nodes(vec![own.clone()], first),
                 None => DataAffinity::Rather(companions.nodes(self.tables, self.task)),

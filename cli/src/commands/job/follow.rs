@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use hoist_proto::spec::{JobStartProgress, Task};
+use hoist_proto::spec::{Job, JobStartProgress, Task};
 
 use super::{
     combined_output::{FollowedAttempt, LogPositions, TaskLogOptions, follow_all, label},
-    path,
+    jobs_named, path,
 };
 use crate::{
     CommandResult, Context, Exit,
@@ -94,7 +94,21 @@ pub fn container_of(tasks: &[Task], rank: u32, job: &str) -> Result<String, Fail
 }
 
 pub async fn tasks(cx: &Context, job: &str) -> Result<Vec<Task>, Failure> {
-    Ok(cx.client.get(format!("{}/tasks", path(job))).read().await?)
+    let tasks: Vec<Task> = cx.client.get(format!("{}/tasks", path(job))).read().await?;
+    if tasks.is_empty() {
+        jobs_named(cx, job).await?.iter().try_for_each(check_is_no_replica)?;
+    }
+    Ok(tasks)
+}
+
+/// Refuses the job of a replica, whose container belongs to its service.
+fn check_is_no_replica(job: &Job) -> Result<(), Failure> {
+    if job.spec.replica.is_none() {
+        return Ok(());
+    }
+
+    Err(Failure::new(format!("job {} is the replica {} of a service", job.label(), job.spec.name))
+        .hint("use the commands for services, such as \"hoist compose logs\" and \"hoist compose exec\""))
 }
 
 /// Waits for the job's start, and returns the container of its first task, unless it has ended without one.

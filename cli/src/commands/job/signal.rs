@@ -58,7 +58,9 @@ impl<'a> JobSignal<'a> {
         }
 
         if reached.is_empty() {
-            cx.printer.say(format!("job {name} is not running, and gets no signal"));
+            let is_replica = jobs.iter().any(|job| job.spec.replica.is_some());
+            let what = if is_replica { "the replica of a service" } else { "not running" };
+            cx.printer.say(format!("job {name} is {what}, and gets no signal"));
         }
         Ok(reached)
     }

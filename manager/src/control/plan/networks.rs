@@ -5,18 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_proto::{
     config_hash,
     id::NetworkId,
-    label::{COMPOSE_VERSION, CONFIG_HASH, STACK},
+    label::{COMPOSE_VERSION, CONFIG_HASH, JOB, STACK},
     spec::{
-        ClusterNetwork, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind, ServiceSpec, Task, TaskState,
+        ClusterNetwork, NetworkSpec, NodeState, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind, ServiceSpec,
+        Task, TaskState,
     },
 };
-use hoist_store::Tables;
+use hoist_store::{StoreError, Tables, Tx};
 use ipnet::IpNet;
 
-use super::ProjectPlanner;
+use super::{ProjectPlanner, exact_image};
 use crate::{
     control::{ControlError, confine::is_under_rules},
-    networks::{is_cluster, overlap},
+    networks::{is_cluster, overlap, replacement},
+    placement::is_bound_to_nodes,
+    tasks::{is_exclusive, node_name},
 };
 
 /// Plans the networks; returns the record's id for each key.
@@ -87,6 +90,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
             Some(there) if outdated.is_some() => {
                 check_subnets_are_free(planner, &spec)?;
                 check_users_are_recreated(planner, &there)?;
+                check_users_are_reachable(planner.tables, &there)?;
                 let network = new(false);
                 let id = network.id.clone();
                 planner.step(PlanAction::Recreate, ResourceKind::Network, name, None, outdated.unwrap_or_default());
@@ -132,11 +136,52 @@ fn check_users_are_recreated(planner: &ProjectPlanner<'_>, network: &ClusterNetw
     {
         None => Ok(()),
         Some(task) => Err(ControlError::Conflict(format!(
-            "network {} must be recreated, but container {} would keep running on it: run \"hoist up\" for all its \
-             services, or stop that container first",
-            network.spec.name, task.name
+            "network {} must be recreated, but container {} would keep running on it: {}",
+            network.spec.name,
+            task.name,
+            if task.project.as_deref() == Some(&desired.project) {
+                "run \"hoist up\" for all its services, or stop that container first"
+            } else {
+                "stop that container's service first, and start it again afterwards"
+            }
         ))),
     }
+}
+
+/// Refuses to replace a network while one of its containers can be neither recreated nor started elsewhere. It may still
+/// be serving the others, whose new containers could not reach it.
+fn check_users_are_reachable(tables: &Tables, network: &ClusterNetwork) -> Result<(), ControlError> {
+    for task in running_on(tables, network).filter(|task| task.slot != 0) {
+        let Some(node) = task.node.as_ref().and_then(|id| tables.nodes().get(id)) else { continue };
+        let is_away = node.status.state == NodeState::Down || node.status.late;
+
+        if is_away && (is_bound_to_nodes(tables, task) || is_exclusive(tables, task)) {
+            return Err(ControlError::Precondition(format!(
+                "network {} must be recreated, but container {} is on node {}, which does not answer: try again when the \
+                 node is back, or once you have restored the container's data on another one",
+                network.spec.name,
+                task.name,
+                node_name(tables, &node.id)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Takes along to a network's successor what the plan has not: stopped services, those of other projects, and the definitions
+/// to which a failed release is rolled back.
+pub(super) fn carry_over(tx: &mut Tx<'_>, old: &ClusterNetwork) -> Result<(), StoreError> {
+    let Some(new) = tx.networks().named(&old.spec.name).map(|network| network.id.clone()) else { return Ok(()) };
+    let services = tx.services().iter().filter(|service| !service.spec.labels.contains_key(JOB));
+
+    let moved = services.filter_map(|before| {
+        let mut service = replacement::moved_to(before, &old.id, &new)?;
+        if service.spec_hash != before.spec_hash {
+            service.spec.task.image = exact_image(tx, before);
+        }
+        Some(service)
+    });
+    moved.collect::<Vec<_>>().into_iter().try_for_each(|service| replacement::store(tx, service))
 }
 
 /// Refuses a bridge whose subnet another one in use has, before any container is stopped to be moved there.

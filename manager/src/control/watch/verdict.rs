@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
-    spec::{ProjectEvent, Service, ServiceLifecycle, Task, TaskState, UpdateState},
+    spec::{ProjectEvent, Service, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateState},
 };
 use hoist_store::Tables;
 
@@ -136,6 +136,28 @@ fn cause_of_rollback(tables: &Tables, services: &[ServiceId], since: Timestamp) 
     with_output.min_by_key(|task| (task.service != service.id, task.meta.created)).map(|task| (**task).clone())
 }
 
+/// Warns of a service that was rolled back to networks which a service that it depends on has left.
+fn lost_dependency(tables: &Tables, services: &[ServiceId]) -> Option<String> {
+    let all = services.iter().filter_map(|id| tables.services().get(id));
+
+    all.filter(|service| release::is_rolled_back(service)).find_map(|service| {
+        let is_connected =
+            |spec: &ServiceSpec| spec.task.networks.iter().any(|id| service.spec.task.networks.contains(id));
+        let mut needed = service.spec.depends_on.iter().filter_map(|on| tables.services().named(&on.service));
+        let lost = needed.find(|other| {
+            !other.spec.mode.is_job()
+                && !is_connected(&other.spec)
+                && other.previous.as_deref().is_some_and(is_connected)
+        })?;
+
+        Some(format!(
+            "service {:?} can no longer reach {:?}, which has left its network; run \"hoist compose rollback\" now",
+            tasks::short_name(service),
+            tasks::short_name(lost)
+        ))
+    })
+}
+
 impl ProgressWatcher {
     /// Waits a little for the updates that may yet be rolled back, and names those that take longer.
     pub(crate) async fn await_verdicts(&mut self, services: &[ServiceId]) -> Result<(), OperationFailure> {
@@ -153,6 +175,10 @@ impl ProgressWatcher {
         if self.store.view(|tables| self.releases.is_partly_rolled_back(tables)) {
             let message =
                 "other services have the new release; \"hoist compose rollback\" takes them back too".to_owned();
+            self.send(ProjectEvent::Warning { message }).await;
+        }
+
+        if let Some(message) = self.store.view(|tables| lost_dependency(tables, services)) {
             self.send(ProjectEvent::Warning { message }).await;
         }
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use hoist_proto::{
+    clock::Timestamp,
     id::NodeId,
     spec::{Availability, Job, JobLabel, JobState, NodeState},
 };
@@ -56,7 +57,7 @@ impl QueuePassView {
         let mut of_spec = HashMap::new();
         let mut requirements = |view: &mut Self, job: &Job| -> JobRequirements {
             let known = of_spec.entry(Arc::as_ptr(&job.spec)).or_insert_with(|| {
-                let (data, why_not) = bound_nodes(tables, job);
+                let (data, why_not) = bound_nodes(tables, job, view.now);
                 (view.shape(&job.spec, data), why_not)
             });
             known.clone()
@@ -191,10 +192,10 @@ fn wait_for_attempt(tables: &Tables, node: &NodeId) -> String {
 }
 
 /// Returns the only nodes that a job can use, if it is bound to some, and why it cannot start on any of them now.
-fn bound_nodes(tables: &Tables, job: &Job) -> (Option<DataNodes>, Option<String>) {
+fn bound_nodes(tables: &Tables, job: &Job, now: Timestamp) -> (Option<DataNodes>, Option<String>) {
     if let Some(replica) = &job.spec.replica {
         let waiting = replicas::waiting_task(tables, replica).filter(|_| job.status.state == JobState::Pending);
-        return match waiting.map(|task| replicas::bound_nodes(tables, task)) {
+        return match waiting.map(|task| replicas::bound_nodes(tables, task, now)) {
             Some(Ok(nodes)) => (Some(nodes), None),
             Some(Err(why)) => (None, Some(why)),
             None => (None, None),

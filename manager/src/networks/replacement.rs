@@ -1,0 +1,37 @@
+//! A network whose definition changes gets a new record. Whatever still named the old one could never start again.
+
+use hoist_proto::{
+    id::NetworkId,
+    spec::{Service, Task, TaskState},
+};
+use hoist_store::{StoreError, Tx};
+
+use crate::hash::spec_hash;
+
+/// Returns a service on a network's successor, also in the definition to which it would be rolled back. Returns `None` if
+/// neither definition has that network.
+pub(crate) fn moved_to(service: &Service, old: &NetworkId, new: &NetworkId) -> Option<Service> {
+    let mut definitions = service.previous.as_deref().into_iter().chain([&service.spec]);
+    definitions.find(|definition| definition.task.networks.contains(old))?;
+
+    let mut moved = service.clone();
+    for definition in moved.previous.as_deref_mut().into_iter().chain([&mut moved.spec]) {
+        definition.task.networks.iter_mut().filter(|id| *id == old).for_each(|id| id.clone_from(new));
+    }
+    if moved.spec.task.networks != service.spec.task.networks {
+        moved.spec_hash = spec_hash(&moved.spec);
+    }
+    Some(moved)
+}
+
+/// Stores a service that [`moved_to`] has returned. Its tasks that have exited, such as migrations, do not run again.
+pub(crate) fn store(tx: &mut Tx<'_>, moved: Service) -> Result<(), StoreError> {
+    let before = tx.services().get(&moved.id).map(|service| service.spec_hash.clone()).unwrap_or_default();
+    let has_exited = |task: &Task| matches!(task.status.state, TaskState::Complete | TaskState::Failed);
+    let exited = tx.tasks_of(&moved.id).filter(|task| has_exited(task) && task.spec_hash == before);
+
+    for id in exited.map(|task| task.id.clone()).collect::<Vec<_>>() {
+        tx.modify::<Task>(&id, |task| task.spec_hash = moved.spec_hash.as_str().into())?;
+    }
+    tx.put(moved)
+}

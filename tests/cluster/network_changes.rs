@@ -1,0 +1,101 @@
+//! Releases that change a project's network, together with failures and with other projects.
+
+use crate::support::shop::ShopLab;
+
+/// `STEP` stands for the migration, and `LABEL` for a setting of the network.
+const FILE: &str = "
+x-common: &common {image: busybox, init: true, restart: unless-stopped}
+services:
+  db: {<<: *common, command: sh -c 'echo row >/data/rows; exec httpd -f -h /data', volumes: ['data:/data']}
+  web:
+    <<: *common
+    command: httpd -f -h /etc
+    depends_on: [db]
+    pre_start: [{command: [sh, -c, STEP]}]
+    x-hoist-route: shop.localhost:80
+networks: {default: {labels: {setting: LABEL}}}
+volumes: {data: {}}
+";
+
+const READ_ROWS: &str = "compose exec -T web timeout 2 wget -qO- db/rows";
+
+fn release(step: &str, label: &str) -> String {
+    FILE.replace("STEP", step).replace("LABEL", label)
+}
+
+#[test]
+fn a_failed_release_is_rolled_back_onto_the_network_that_it_has_replaced() {
+    let shop = ShopLab::new(1, 1);
+    shop.up(&release("exit 0", "one")).ok();
+
+    let failed = shop.up(&release("exit 1", "two"));
+    assert!(failed.code != 0 && failed.stderr.contains("was rolled back"), "{failed:#?}");
+    assert!(!failed.stderr.contains("is in use by"), "{failed:#?}");
+    shop.wait_for("m1", READ_ROWS, "row");
+}
+
+#[test]
+fn a_rollback_does_not_take_a_change_of_the_network_for_an_undone_failure() {
+    let shop = ShopLab::new(1, 0);
+    shop.write("compose.yaml", &release("exit 0", "one"));
+    shop.m1("up -d --wait db").ok();
+    shop.m1("up -d --wait").ok();
+    shop.wait_for("m1", "compose history 2", "worked");
+    assert_ne!(shop.up(&release("exit 1", "one")).code, 0);
+    shop.up(&release("exit 0", "two")).ok();
+    shop.wait_for("m1", "compose history 4", "worked");
+
+    let plan = shop.m1("compose rollback --dry-run");
+    assert!(plan.stdout.contains("revision 2"), "{plan:#?}");
+}
+
+#[test]
+fn a_network_is_not_replaced_while_its_database_is_on_a_node_that_does_not_answer() {
+    let shop = ShopLab::new(1, 1);
+    let on = |node: &str| format!("deploy: {{placement: {{constraints: [node.hostname=={node}]}}}}");
+    let placed = |label: &str| {
+        let file = release("exit 0", label).replace("volumes: ['data", &format!("{}, volumes: ['data", on("w1")));
+        file.replace("depends_on: [db]", &format!("depends_on: [db]\n    {}", on("m1")))
+    };
+    shop.up(&placed("one")).ok();
+    let container = shop.m1("compose ps -q web").ok();
+
+    shop.lab(&["kill", "w1"]).ok();
+    shop.wait_until_down("w1");
+
+    let refused = shop.up(&placed("two"));
+    assert!(refused.code != 0 && refused.stderr.contains("is on node w1, which does not answer"), "{refused:#?}");
+    assert_eq!(shop.m1("compose ps -q web").ok(), container);
+}
+
+#[test]
+fn a_stopped_service_of_another_project_starts_on_the_network_that_has_replaced_its_own() {
+    let shop = ShopLab::new(1, 1);
+    let other = "compose -p other -f other.yaml";
+    shop.up(&release("exit 0", "one")).ok();
+    shop.write(
+        "other.yaml",
+        "{services: {web: {image: busybox, init: true, command: sleep 1000}}, networks: {default: {name: shop_default, external: true}}}",
+    );
+    shop.m1(&format!("{other} up -d")).ok();
+
+    assert!(shop.up(&release("exit 0", "two")).stderr.contains("stop that container's service first"));
+    shop.m1(&format!("{other} stop")).ok();
+    shop.m1("up -d").ok();
+
+    shop.m1(&format!("{other} start")).ok();
+    shop.wait_for("m1", &READ_ROWS.replace("compose", other), "row");
+}
+
+#[test]
+fn a_rollback_that_cuts_a_service_off_from_its_database_says_so() {
+    let shop = ShopLab::new(1, 0);
+    shop.up(&release("exit 0", "one")).ok();
+
+    let renamed = release("exit 1", "one").replace("{default: {", "{default: {name: back, ");
+    let failed = shop.up(&renamed);
+    assert!(failed.stderr.contains(r#"service "web" can no longer reach "db""#), "{failed:#?}");
+
+    shop.m1("compose rollback").ok();
+    shop.wait_for("m1", READ_ROWS, "row");
+}
