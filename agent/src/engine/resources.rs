@@ -37,7 +37,7 @@ struct NodeResourcesInner {
     guests: Mutex<NetworkGuests>,
     /// Deletions share it. A creation has it alone, so that it comes after them and is reported once.
     volume_changes: RwLock<()>,
-    /// Signals that a container was removed, so that its resources may be free now.
+    /// Wakes the tasks that wait for a network to be replaced: a container was removed, or another task has replaced it.
     freed: Notify,
 }
 
@@ -77,7 +77,10 @@ impl NodeResources {
                 pending.networks.retain(|_, other| other.spec.name != *name);
                 match self.try_network(record, data_path, own).await? {
                     EnsureNetworkOutcome::There => return Ok(false),
-                    EnsureNetworkOutcome::Made => return Ok(true),
+                    EnsureNetworkOutcome::Made => {
+                        self.inner.freed.notify_waiters();
+                        return Ok(true);
+                    }
                     EnsureNetworkOutcome::Held(holder) => holder,
                 }
             };

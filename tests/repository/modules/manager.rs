@@ -22,7 +22,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("decisions", &[]),
         ("protocol_version", &["retry", "sweep"]),
         // Queries on the tables.
-        ("networks", &[]),
+        ("networks", &["hash"]),
         ("backup_reports", &[]),
         ("claims", &["backup_reports"]),
         ("tasks", &["claims", "hash", "marks", "networks"]),
