@@ -248,6 +248,16 @@ pub trait ImageSource: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Checks that this machine could create a network once those with the `replaced` names are gone. The error is for users.
+    fn check_network<'a>(
+        &'a self,
+        network: &'a ClusterNetwork,
+        replaced: Vec<String>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>> {
+        let _ = (network, replaced);
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Returns the user databases of the nodes, if there are real ones.
     fn users(&self) -> Option<std::sync::Arc<dyn crate::users::UserDirectory>> {
         None

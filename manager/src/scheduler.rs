@@ -63,6 +63,10 @@ impl SchedulerLoopState {
                 let id = by_age(task);
                 self.fresh.append(&mut self.followers);
                 if after.is_some_and(|task| is_pending(task)) {
+                    // The queue may give a task another node after the first has refused it.
+                    if before.is_some_and(|before| before.node != task.node) {
+                        self.waiting.remove(&id);
+                    }
                     if !self.waiting.contains(&id) {
                         self.fresh.insert(id);
                     }

@@ -453,6 +453,17 @@ impl ImageSource for LocalImages {
         })
     }
 
+    fn check_network<'a>(
+        &'a self,
+        network: &'a ClusterNetwork,
+        replaced: Vec<String>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>> {
+        Box::pin(async move {
+            let spec = hoist_cluster::standalone_network_spec(network);
+            self.engine.networks().check_replacement(spec, replaced).await.map_err(|error| chain(&error))
+        })
+    }
+
     fn has<'a>(&'a self, kind: ResourceKind, name: &'a str) -> Pin<Box<dyn Future<Output = Option<bool>> + Send + 'a>> {
         Box::pin(async move {
             match kind {

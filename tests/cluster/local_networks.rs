@@ -99,7 +99,7 @@ fn a_drain_takes_the_volumes_of_one_bridge_to_one_node_and_a_move_says_what_it_s
     shop.m1(&format!("node update --availability active {second}")).ok();
     let moves = || {
         let output = shop.m1(&format!("volume move shop_data {second}"));
-        assert!(output.code != 0 || output.stderr.contains("service shop_web is tied to another node"), "{output:#?}");
+        assert!(output.code != 0 || output.stderr.contains("service shop_web is on another node"), "{output:#?}");
         output.code == 0
     };
     assert!(wait_until(moves), "the drain's own move has to end first");
@@ -107,7 +107,7 @@ fn a_drain_takes_the_volumes_of_one_bridge_to_one_node_and_a_move_says_what_it_s
 }
 
 #[test]
-fn a_replica_in_the_queue_starts_beside_the_data_on_its_bridge() {
+fn a_replica_in_the_queue_stays_beside_the_data_on_its_bridge() {
     let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": 1 } } });
     let shop = ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "2"]));
     let file = FILE.replace("NETWORK", "{driver: bridge}").replace("scale: 2", "gpus: [{count: 1}], x-hoist-queue: {}");
@@ -121,8 +121,13 @@ fn a_replica_in_the_queue_starts_beside_the_data_on_its_bridge() {
     assert_eq!(shop.node_of("shop_web"), "w2");
     assert!(shop.m1("job logs 1").stderr.contains("is the replica"));
 
-    shop.m1("node update --availability drain --wait w2").ok();
-    assert_eq!(shop.node_of("shop_web"), shop.node_of("shop_db"));
+    shop.m1("volume move shop_data w1").ok();
+    assert!(wait_until(|| shop.nodes_of("shop_web") == ["w1"]), "{}", shop.m1("service ps shop_web").stdout);
+
+    shop.m1("job submit --gpus 1 --cpus 0.1 --grace 1s --constraint node.hostname==w2 busybox sleep 900").ok();
+    shop.wait_for("m1", "job ls", "w2");
+    shop.m1("node update --availability drain --wait w1").ok();
+    assert_eq!([shop.node_of("shop_web"), shop.node_of("shop_db")], ["m1", "m1"]);
 }
 
 #[test]

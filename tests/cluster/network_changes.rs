@@ -1,6 +1,6 @@
 //! Releases that change a project's network, together with failures and with other projects.
 
-use crate::support::shop::ShopLab;
+use crate::support::{lab::TestLab, shop::ShopLab};
 
 /// `STEP` stands for the migration, and `LABEL` for a setting of the network.
 const FILE: &str = "
@@ -97,5 +97,58 @@ fn a_rollback_that_cuts_a_service_off_from_its_database_says_so() {
     assert!(failed.stderr.contains(r#"service "web" can no longer reach "db""#), "{failed:#?}");
 
     shop.m1("compose rollback").ok();
+    shop.wait_for("m1", READ_ROWS, "row");
+}
+
+fn with_network(definition: &str) -> String {
+    release("exit 0", "one").replace("{labels: {setting: one}}", definition)
+}
+
+#[test]
+fn a_network_that_cannot_be_created_is_refused_before_its_containers_stop() {
+    let alone = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    let cluster = ShopLab::new(1, 1);
+    alone.m1("network create --subnet 172.30.2.0/24 other").ok();
+    cluster.m1("network create -d overlay --subnet 172.30.2.0/24 other").ok();
+
+    for (shop, also) in
+        [(&alone, "{driver: macvlan, driver_opts: {parent: nope0}}"), (&cluster, "{enable_ipv4: false}")]
+    {
+        shop.up(&with_network("{ipam: {config: [{subnet: 172.29.1.0/24}]}}")).ok();
+        let containers = shop.m1("compose ps -q").ok();
+
+        for definition in [
+            "{ipam: {config: [{subnet: 172.30.2.0/24}]}}",
+            "{ipam: {config: [{subnet: 172.29.2.0/24, gateway: 172.29.1.1}]}}",
+            "{driver: brigde}",
+            also,
+        ] {
+            for refused in [shop.up(&with_network(definition)), shop.m1("up -d --dry-run")] {
+                assert!(
+                    refused.code != 0 && refused.stderr.contains("nothing was changed"),
+                    "{definition}: {refused:#?}"
+                );
+            }
+        }
+        assert_eq!(shop.m1("compose ps -q").ok(), containers);
+
+        shop.up(&with_network("{ipam: {config: [{subnet: 172.29.0.0/16}]}}")).ok();
+    }
+}
+
+#[test]
+fn a_rollback_keeps_the_fixed_address_that_fits_the_new_subnet() {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    let numbered = |third: u8| {
+        let address = format!("depends_on: [db]\n    networks: {{default: {{ipv4_address: 172.29.{third}.9}}}}");
+        with_network(&format!("{{ipam: {{config: [{{subnet: 172.29.{third}.0/24}}]}}}}"))
+            .replace("depends_on: [db]", &address)
+    };
+    shop.up(&numbered(1)).ok();
+
+    assert_ne!(shop.up(&numbered(2).replace("exit 0", "exit 1")).code, 0);
+    shop.wait_for("m1", "compose exec -T web ip address", "172.29.2.9");
+
+    shop.m1("compose rollback 1").ok();
     shop.wait_for("m1", READ_ROWS, "row");
 }

@@ -233,3 +233,19 @@ fn a_queued_replica_moves_only_when_the_target_has_a_gpu_for_it() {
     assert!(wait_until(|| shop.nodes_of("shop_model") == ["w1"]), "{}", shop.m1("queue").stdout);
     assert!(wait_until(|| shop.m1("compose exec -T model cat /data/starts").stdout == "started\n".repeat(4)));
 }
+
+#[test]
+fn a_release_of_a_replica_whose_gpu_is_set_aside_starts_on_another_node() {
+    let config = serde_json::json!({ "devices": { "lab.example/gpu": { "count": 1 } } });
+    let shop = ShopLab::in_lab(TestLab::with_config(&config, &["--managers", "1", "--workers", "1"]));
+    let file =
+        "services: {model: {image: busybox, init: true, command: sleep 1000, gpus: [{count: 1}], x-hoist-queue: {}}}";
+    shop.write("compose.yaml", file);
+    shop.m1("up -d --wait").ok();
+    let first = shop.node_of("shop_model");
+
+    shop.m1(&format!("gpu drain --node {first} lab.example/gpu=0")).ok();
+    shop.up(&file.replace("1000", "2000")).ok();
+
+    assert_ne!(shop.node_of("shop_model"), first);
+}

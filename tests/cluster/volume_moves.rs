@@ -294,3 +294,21 @@ fn a_volume_stays_if_the_target_is_full_or_has_one_of_its_name() {
     assert!(volumes_of(&shop, "w2").join("shop_data/_data/own").exists());
     assert_eq!(shop.node_of("shop_db"), "w1");
 }
+
+#[test]
+fn a_volume_that_only_an_earlier_release_has_mounted_does_not_keep_its_service_on_a_drained_node() {
+    let shop = ShopLab::new(1, 1);
+    let file = "
+services:
+  db: {image: busybox, init: true, command: COMMAND, volumes: [MOUNTS], deploy: {update_config: {failure_action: rollback}}}
+volumes: {data: {x-hoist-move: on-drain}, log: {}}
+";
+    shop.up(&file.replace("COMMAND", "sleep 1000").replace("MOUNTS", "'data:/data'")).ok();
+    let first = shop.node_of("shop_db");
+    let failed = shop.up(&file.replace("COMMAND", "'false'").replace("MOUNTS", "'data:/data', 'log:/log'"));
+    assert!(failed.stderr.contains("rolled back"), "{failed:#?}");
+
+    shop.m1(&format!("node update --availability drain --wait {first}")).ok();
+
+    assert_ne!(shop.node_of("shop_db"), first);
+}

@@ -148,6 +148,15 @@ impl Networks {
         self.with(move |core| core.create(spec)).await
     }
 
+    /// Checks that [`create`](Self::create) would accept a definition once the networks with the `replaced` names are gone.
+    ///
+    /// # Errors
+    /// Fails if the definition is invalid or cannot be met.
+    #[hoist_toolbox::boxed]
+    pub async fn check_replacement(&self, spec: NetworkSpec, replaced: Vec<String>) -> Result<(), Error> {
+        self.with(move |core| core.check_replacement(spec, &replaced)).await
+    }
+
     /// Returns the public key with which other machines encrypt their traffic to this one, see [`OverlayPeer::key`].
     /// The key stays the same until [`renew_node_key`](Self::renew_node_key) is called or the daemon exits.
     #[hoist_toolbox::boxed]

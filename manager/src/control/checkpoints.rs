@@ -13,7 +13,7 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use super::{ControlApi, ControlError, VolumeNodes, VolumeWorkError, notifications::change_automation};
 use crate::{
-    claims,
+    claims, hash,
     placement::{
         checkpoints::{self, CheckpointStep},
         inventory, moves,
@@ -24,7 +24,15 @@ use crate::{
 
 fn volumes_of(tables: &Tables, service: &Service) -> BTreeSet<String> {
     let named = service.spec.task.container.mounts.iter().filter_map(Mount::local_volume).map(str::to_owned);
-    named.chain(tables.tasks_of(&service.id).flat_map(|task| names_of(tables, task))).collect()
+
+    // What only some older release has mounted is not at stake, and its loss must not hold up a rollback.
+    let previous_hash = service.previous.as_deref().map(hash::spec_hash);
+    let counts = |task: &Task| {
+        let hash = &*task.spec_hash;
+        !task.status.state.is_final() || hash == service.spec_hash || Some(hash) == previous_hash.as_deref()
+    };
+    let tasks = tables.tasks_of(&service.id).filter(|task| counts(task));
+    named.chain(tasks.flat_map(|task| names_of(tables, task))).collect()
 }
 
 /// Returns the service to its earlier definition, unless it has changed meanwhile.

@@ -173,8 +173,8 @@ impl ControlApi {
 
             let cut_off = bridges::left_behind(tables, name, node).into_iter().map(|service| {
                 format!(
-                    "service {service} is tied to another node, so their bridge network no longer connects it to the \
-                     services of this volume; move its volumes too, or remove \"driver: bridge\""
+                    "service {service} is on another node, and a bridge network does not connect it to the services of \
+                     this volume; if it does not follow them, move its volumes too, or remove \"driver: bridge\""
                 )
             });
             starting.chain(cut_off).collect()

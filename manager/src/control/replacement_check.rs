@@ -1,5 +1,5 @@
 //! Refuses a change before it stops a container whose successor would not find its data. Only the nodes know that: a user
-//! may have renamed a directory, or unmounted a disk.
+//! may have renamed a directory, or unmounted a disk. The same holds for a network that could not be created again.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,16 @@ use futures_util::future::join_all;
 use hoist_proto::{
     id::NodeId,
     spec::{
-        Claim, ClaimScope, DataKind, Mount, MountKind, PlannedMounts, Service, ServiceLifecycle, Task, TaskState,
-        WrittenData,
+        Claim, ClaimScope, ClusterNetwork, DataKind, Mount, MountKind, PlannedMounts, Service, ServiceLifecycle, Task,
+        TaskState, WrittenData,
     },
 };
 use hoist_store::Tables;
 
-use super::{ControlApi, ControlError};
+use super::{ControlApi, ControlError, plan::PlanWrites};
 use crate::{
     claims,
+    networks::{check_subnets, is_cluster},
     tasks::{is_lost, is_surplus, new_task, node_name},
 };
 
@@ -35,6 +36,50 @@ impl ControlApi {
             _ => format!("on node {}, ", node_name(tables, &node)),
         });
         Err(ControlError::Precondition(format!("nothing was changed, because {place}{why}")))
+    }
+
+    /// Checks the networks that a plan replaces. Their containers stop first, and no rollback brings an old network back.
+    pub(super) async fn check_new_networks(&self, writes: &PlanWrites) -> Result<(), ControlError> {
+        let store = &self.inner.store;
+        let replaced: Vec<String> = writes.remove_networks.iter().map(|old| old.spec.name.clone()).collect();
+
+        for network in writes.networks.iter().filter(|network| network.allocation.is_none() && !network.external) {
+            let old = writes.remove_networks.iter().find(|old| old.spec.name == network.spec.name);
+            let checked = match old {
+                _ if network.spans_nodes() && store.view(is_cluster) => {
+                    store.view(|tables| check_subnets(tables, &network.spec, &writes.remove_networks))
+                }
+                Some(old) if store.view(|tables| is_only_on(tables, old, &self.inner.node)) => {
+                    self.inner.images.check_network(network, replaced.clone()).await
+                }
+                Some(_) => check_driver(&network.spec.driver),
+                None => Ok(()),
+            };
+
+            let name = &network.spec.name;
+            checked.map_err(|why| {
+                ControlError::Precondition(format!(
+                    "nothing was changed, because network {name} cannot be created: {why}"
+                ))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether all containers of a network are on one node. Another node has other interfaces and subnets.
+fn is_only_on(tables: &Tables, network: &ClusterNetwork, node: &NodeId) -> bool {
+    let wanted = tables.tasks().iter().filter(|task| task.desired <= TaskState::Running);
+    let mut nodes =
+        wanted.filter(|task| task.spec.networks.contains(&network.id)).filter_map(|task| task.node.as_ref());
+
+    tables.nodes().len() < 2 || nodes.next().is_some_and(|first| first == node) && nodes.all(|other| other == node)
+}
+
+fn check_driver(driver: &str) -> Result<(), String> {
+    match driver {
+        "" | "bridge" | "macvlan" | "ipvlan" => Ok(()),
+        _ => Err(format!("invalid driver {driver:?}: expected overlay, bridge, macvlan or ipvlan")),
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use hoist_proto::{
     clock::Timestamp,
-    id::{JobId, NodeId},
+    id::{JobId, NodeId, TaskId},
     protocol::Protocol,
     spec::{
         ContainerSpec, Job, JobResources, JobSpec, JobStatus, Node, RecordMeta, ReplicaSlot, ReservationSpec,
@@ -212,6 +212,16 @@ pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId, n
 
     let moved = Task { node: Some(node.id.clone()), ..task.clone() };
     let placed = SchedulerSnapshot::of(tables).place(&moved).ok()?;
+    Some(Task { devices: placed.devices, ..moved })
+}
+
+/// Returns a task with a place beside its neighbours on a bridge, if it is cut off from them and there is room now.
+pub(crate) fn beside_neighbours(tables: &Tables, task: &Task, now: Timestamp) -> Option<Task> {
+    let better = bridges::better_nodes(tables, task);
+    let node = better.iter().filter_map(|id| tables.nodes().get(id)).find(|node| may_use(tables, task, node, now))?;
+
+    let moved = Task { node: Some(node.id.clone()), devices: Vec::new(), ..task.clone() };
+    let placed = SchedulerSnapshot::of(tables).place(&Task { id: TaskId::random(), ..moved.clone() }).ok()?;
     Some(Task { devices: placed.devices, ..moved })
 }
 

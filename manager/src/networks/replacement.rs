@@ -1,10 +1,13 @@
 //! A network whose definition changes gets a new record. Whatever still named the old one could never start again.
 
+use std::net::IpAddr;
+
 use hoist_proto::{
     id::NetworkId,
-    spec::{Service, Task, TaskState},
+    spec::{Service, ServiceSpec, Task, TaskState},
 };
-use hoist_store::{StoreError, Tx};
+use hoist_store::{StoreError, Tables, Tx};
+use ipnet::IpNet;
 
 use crate::hash::spec_hash;
 
@@ -22,6 +25,27 @@ pub(crate) fn moved_to(service: &Service, old: &NetworkId, new: &NetworkId) -> O
         moved.spec_hash = spec_hash(&moved.spec);
     }
     Some(moved)
+}
+
+/// Gives an earlier definition the present one's fixed addresses where its own lie outside the subnets that a network has
+/// now. A rollback does not restore the network.
+pub(crate) fn renumber(tables: &Tables, earlier: &mut ServiceSpec, present: Option<&ServiceSpec>) {
+    for attachment in &mut earlier.task.container.networks {
+        let Some(network) = tables.networks().named(&attachment.network) else { continue };
+        let pools = network.spec.ipam.pools.iter().filter(|_| !network.external);
+        let subnets: Vec<IpNet> = pools.filter_map(|pool| pool.subnet.as_ref()?.parse().ok()).collect();
+        let is_outside =
+            |address: IpAddr| !subnets.is_empty() && !subnets.iter().any(|subnet| subnet.contains(&address));
+
+        let mut attachments = present.into_iter().flat_map(|spec| &spec.task.container.networks);
+        let now = attachments.find(|now| now.network == attachment.network);
+        if attachment.ipv4.is_some_and(|address| is_outside(address.into())) {
+            attachment.ipv4 = now.and_then(|now| now.ipv4);
+        }
+        if attachment.ipv6.is_some_and(|address| is_outside(address.into())) {
+            attachment.ipv6 = now.and_then(|now| now.ipv6);
+        }
+    }
 }
 
 /// Stores a service that [`moved_to`] has returned. Its tasks that have exited, such as migrations, do not run again.

@@ -46,11 +46,27 @@ pub(crate) fn plan(
     of: Option<&ClusterNetwork>,
     vni: u32,
 ) -> Result<Vec<IpamPool>, String> {
+    let others = |other: &ClusterNetwork| of.is_none_or(|of| of.id != other.id);
+    plan_among(tables, spec, &taken(tables, others), of.is_some_and(|network| network.spec.ingress), vni)
+}
+
+/// Checks that a new network can get its subnets once the `replaced` ones, and those that are being removed, are gone.
+pub(crate) fn check_subnets(tables: &Tables, spec: &NetworkSpec, replaced: &[ClusterNetwork]) -> Result<(), String> {
+    let stays = |other: &ClusterNetwork| !other.removing && replaced.iter().all(|old| old.id != other.id);
+    plan_among(tables, spec, &taken(tables, stays), false, 0).map(drop)
+}
+
+fn plan_among(
+    tables: &Tables,
+    spec: &NetworkSpec,
+    taken: &[(IpNet, String)],
+    mesh: bool,
+    vni: u32,
+) -> Result<Vec<IpamPool>, String> {
     let cluster = tables.cluster().ok_or("there is no cluster")?;
     if !spec.enable_ipv4 && !spec.enable_ipv6 {
         return Err("IPv4 cannot be disabled in a Swarm scoped network without IPv6".into());
     }
-    let taken = taken(tables, of);
     let mut pools = Vec::new();
     for v6 in [false, true] {
         let enabled = if v6 { spec.enable_ipv6 } else { spec.enable_ipv4 };
@@ -65,7 +81,6 @@ pub(crate) fn plan(
                 complete(pool.clone(), subnet)?
             }
             (true, given) => {
-                let mesh = of.is_some_and(|network| network.spec.ingress);
                 let bases = cluster.spec.address_pools.iter().filter_map(|text| text.parse::<IpNet>().ok());
                 let mut bases: Vec<IpNet> = bases.filter(|base| matches!(base, IpNet::V6(_)) == v6).collect();
                 let mut size = cluster.spec.subnet_size;
@@ -110,8 +125,8 @@ pub(crate) fn plan(
 }
 
 /// Returns the ranges that a new subnet must not overlap: the subnets of other networks, and the nodes' own addresses.
-fn taken(tables: &Tables, of: Option<&ClusterNetwork>) -> Vec<(IpNet, String)> {
-    let others = tables.networks().iter().filter(|other| of.is_none_or(|of| of.id != other.id));
+fn taken(tables: &Tables, counts: impl Fn(&ClusterNetwork) -> bool) -> Vec<(IpNet, String)> {
+    let others = tables.networks().iter().filter(|other| counts(other));
     let mut all = Vec::new();
     for other in others {
         for pool in other.allocation.iter().flat_map(|allocation| &allocation.pools) {

@@ -59,21 +59,23 @@ pub(crate) fn neighbours<'a>(tables: &'a Tables, task: &'a Task) -> Vec<&'a Serv
 /// Returns the node of each task of a service that has a container, or is getting one.
 fn present_nodes<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = &'a NodeId> {
     let is_present = |task: &Task| {
-        let is_placed = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
-        is_placed && task.desired <= TaskState::Running && !is_lost(tables, task)
+        // A replica in the queue has its node before it is assigned.
+        task.status.state <= TaskState::Running && task.desired <= TaskState::Running && !is_lost(tables, task)
     };
     tables.tasks_of(&service.id).filter(move |task| is_present(task)).filter_map(|task| task.node.as_ref())
 }
 
-/// Returns the nodes to which a service could go for the sake of its neighbours.
-fn possible_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
+fn is_drained(tables: &Tables, node: &NodeId) -> bool {
+    tables.nodes().get(node).is_some_and(|node| node.spec.availability == Availability::Drain)
+}
+
+/// Returns the nodes that a service's data and constraints allow.
+fn allowed_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
     let probe = new_task(service, 1, None, TaskId::random());
-    let present: BTreeSet<NodeId> = present_nodes(tables, service).cloned().collect();
 
     // Nothing can start on a drained node, so what counts is where the data is going.
-    let is_drained = |id| tables.nodes().get(id).is_some_and(|node| node.spec.availability == Availability::Drain);
     let moving = volumes::names_of(tables, &probe).find_map(|name| moves::move_of(tables, &name));
-    if let Some(moving) = moving.filter(|moving| is_drained(&moving.from)) {
+    if let Some(moving) = moving.filter(|moving| is_drained(tables, &moving.from)) {
         return BTreeSet::from([moving.to.clone()]);
     }
 
@@ -83,14 +85,52 @@ fn possible_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Se
             let unstopped = tables.tasks_of(&service.id).filter(|task| !task.status.state.is_final());
             unstopped.filter_map(|task| task.node.clone()).collect()
         }
-        // The queue chooses its node.
-        _ if probe.spec.queue.is_some() && !present.is_empty() => present,
         _ if let Some(node) = &probe.spec.files_on => BTreeSet::from([node.clone()]),
         _ => {
             let needs = TaskRequirements::of(&probe);
             tables.nodes().iter().filter(|node| fits(&needs, node)).map(|node| node.id.clone()).collect()
         }
     }
+}
+
+/// Returns the nodes on which a neighbour can be expected. One in the queue cannot count on devices elsewhere, so it stays
+/// where it is, or else goes where they are free.
+fn possible_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
+    let allowed = allowed_nodes(resolver, tables, service);
+    if service.spec.task.queue.is_none() || allowed.len() < 2 {
+        return allowed;
+    }
+
+    let present: BTreeSet<NodeId> =
+        present_nodes(tables, service).filter(|node| !is_drained(tables, node)).cloned().collect();
+    if !present.is_empty() {
+        return present;
+    }
+
+    let free = with_room(tables, service, 1, allowed.iter().cloned().collect());
+    if free.is_empty() { allowed } else { free.into_iter().collect() }
+}
+
+/// Returns those of the nodes on which the scheduler would place another task of a service now.
+fn with_room(tables: &Tables, service: &Service, slot: u32, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    if nodes.is_empty() {
+        return nodes;
+    }
+
+    let mut snapshot = SchedulerSnapshot::of(tables);
+    for stand_in in awaited::with_data(tables) {
+        snapshot.keep_room(&stand_in);
+    }
+
+    nodes.retain(|node| snapshot.place(&new_task(service, slot, Some(node.clone()), TaskId::random())).is_ok());
+    nodes
+}
+
+/// Like [`with_room`], for a task or its successor.
+fn open_to(tables: &Tables, task: &Task, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    let Some(service) = tables.services().get(&task.service) else { return Vec::new() };
+    nodes.retain(|node| !task.rejected_on.contains(node));
+    with_room(tables, service, task.slot, nodes)
 }
 
 /// How well a node brings a task together with its neighbours. The fields are compared in their order.
@@ -111,7 +151,7 @@ fn rate_nodes(
 ) -> BTreeMap<NodeId, Closeness> {
     let Some(own) = tables.services().get(&task.service) else { return BTreeMap::new() };
     let is_up = |id: &NodeId| tables.nodes().get(id).is_some_and(|node| node.status.state == NodeState::Ready);
-    let candidates = possible_nodes(resolver, tables, own).into_iter().filter(is_up);
+    let candidates = allowed_nodes(resolver, tables, own).into_iter().filter(is_up);
     let mut ratings: BTreeMap<NodeId, Closeness> = candidates.map(|node| (node, Closeness::default())).collect();
 
     for node in neighbours.iter().flat_map(|service| possible_nodes(resolver, tables, service)) {
@@ -139,23 +179,34 @@ pub(super) fn closest_nodes(resolver: &mut AffinityResolver, tables: &Tables, ta
     ratings.into_iter().filter(|(_, rating)| Some(*rating) == best).map(|(node, _)| node).collect()
 }
 
-/// Returns whether a task should follow neighbours that cannot come to its node. Its successor must be sure to get there,
-/// or it would be replaced without end.
-pub(crate) fn is_cut_off(tables: &Tables, task: &Task) -> bool {
-    let Some(own) = task.node.as_ref().filter(|_| task.spec.queue.is_none()) else { return false };
+/// Returns the nodes to which a task should follow neighbours that cannot come to its own. Its successor must be sure to get
+/// there, or it would be replaced without end.
+pub(crate) fn better_nodes(tables: &Tables, task: &Task) -> Vec<NodeId> {
+    let Some(own) = &task.node else { return Vec::new() };
     let neighbours = neighbours(tables, task);
     let occupied: BTreeSet<&NodeId> = neighbours.iter().flat_map(|service| present_nodes(tables, service)).collect();
     if occupied.iter().all(|node| *node == own) || is_bound_to_nodes(tables, task) {
-        return false;
+        return Vec::new();
     }
 
-    let ratings = rate_nodes(&mut AffinityResolver::default(), tables, task, &neighbours);
-    let Some((here, best)) = ratings.get(own).zip(ratings.values().max()) else { return false };
-    let mut closest = ratings.iter().filter(|(_, rating)| *rating == best).map(|(node, _)| node);
+    let mut resolver = AffinityResolver::default();
+    let ratings = rate_nodes(&mut resolver, tables, task, &neighbours);
+    let Some((here, best)) = ratings.get(own).zip(ratings.values().max()) else { return Vec::new() };
+    let closest = ratings.iter().filter(|(_, rating)| *rating == best && rating.possible > here.possible);
+    let mut nodes: Vec<NodeId> =
+        closest.map(|(node, _)| node).filter(|node| occupied.contains(node)).cloned().collect();
 
-    best.possible > here.possible
-        && closest
-            .any(|node| occupied.contains(node) && !task.rejected_on.contains(node) && has_room(tables, task, node))
+    // No connection that works is given up for another.
+    for beside in neighbours.iter().filter(|service| present_nodes(tables, service).any(|node| node == own)) {
+        let possible = possible_nodes(&mut resolver, tables, beside);
+        nodes.retain(|node| possible.contains(node));
+    }
+    open_to(tables, task, nodes)
+}
+
+/// Returns whether a task has to be replaced to follow its neighbours. The queue decides that for its replicas.
+pub(crate) fn is_cut_off(tables: &Tables, task: &Task) -> bool {
+    task.spec.queue.is_none() && !better_nodes(tables, task).is_empty()
 }
 
 /// Returns a neighbour's task that stays on a drained node until its volume has moved. This task would not reach it from
@@ -194,9 +245,7 @@ pub(crate) fn left_behind(tables: &Tables, volume: &str, node: &NodeId) -> BTree
 
 /// Returns the closest nodes that have room for a waiting task now.
 pub(crate) fn closest_with_room(tables: &Tables, task: &Task) -> Vec<NodeId> {
-    let mut nodes = closest_nodes(&mut AffinityResolver::default(), tables, task);
-    nodes.retain(|node| !task.rejected_on.contains(node) && has_room(tables, task, node));
-    nodes
+    open_to(tables, task, closest_nodes(&mut AffinityResolver::default(), tables, task))
 }
 
 /// Returns a service that shares a bridge with this one, and that one of its containers cannot reach.
@@ -212,16 +261,6 @@ pub fn unreachable_neighbour<'a>(tables: &'a Tables, service: &'a Service) -> Op
         let theirs: BTreeSet<&NodeId> = present_nodes(tables, other).collect();
         !theirs.is_empty() && present_nodes(tables, service).any(|node| !theirs.contains(node))
     })
-}
-
-fn has_room(tables: &Tables, task: &Task, node: &NodeId) -> bool {
-    let Some(service) = tables.services().get(&task.service) else { return false };
-    let mut snapshot = SchedulerSnapshot::of(tables);
-    for stand_in in awaited::with_data(tables) {
-        snapshot.keep_room(&stand_in);
-    }
-
-    snapshot.place(&new_task(service, task.slot, Some(node.clone()), TaskId::random())).is_ok()
 }
 
 #[cfg(test)]

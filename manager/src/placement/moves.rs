@@ -142,10 +142,22 @@ pub(crate) fn group(tables: &Tables, name: &str, node: &NodeId) -> BTreeSet<Stri
     group
 }
 
-/// Returns whether a group of volumes leaves a node that is drained. Anonymous ones go with those that have a name.
+/// Returns whether a group of volumes leaves a node that is drained. Anonymous ones go with those that have a name, and so
+/// do those that only an earlier release has mounted.
 pub(crate) fn group_leaves_on_drain(tables: &Tables, group: &BTreeSet<String>) -> bool {
     let mut named = group.iter().filter(|name| tables.volumes().named(name).is_some());
-    named.all(|name| leaves_on_drain(tables, name))
+    named.all(|name| leaves_on_drain(tables, name) || !is_mounted(tables, name))
+}
+
+/// Returns whether a volume is part of a service's present definition, or of a task that has not ended.
+fn is_mounted(tables: &Tables, name: &str) -> bool {
+    users(tables, name).any(|service| {
+        let counts = |task: &Task| task.spec_hash == service.spec_hash || !task.status.state.is_final();
+        let mut tasks = tables.tasks_of(&service.id).filter(|task| counts(task));
+
+        service.spec.task.container.mounts.iter().any(|mount| mount.local_volume() == Some(name))
+            || tasks.any(|task| names_of(tables, task).any(|own| own == name))
+    })
 }
 
 /// Returns what keeps a task on its node even if its volumes move away.

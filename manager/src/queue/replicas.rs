@@ -100,6 +100,9 @@ fn settle_running(
         if is_leaving && task.desired <= TaskState::Running {
             // The orchestrator then creates a successor, which waits in the queue.
             tx.modify::<Task>(&task.id, give_way)?;
+        } else if should_follow_neighbours(tx, &task) {
+            tracing::info!(task = %task.name, "moving a replica to the services on its bridge network");
+            tx.modify::<Task>(&task.id, give_way)?;
         } else if let Some(why) = task.status.error.clone().filter(|_| task.status.state == TaskState::Pending) {
             withdraw(tx, job, &task, why)?;
         } else if task.devices != allocation.devices {
@@ -123,7 +126,11 @@ fn settle_running(
     let in_place = Task { node: Some(node.clone()), devices: allocation.devices.clone(), ..Task::clone(&task) };
     let is_usable = replicas::candidate_nodes(tx, &task).is_ok_and(|nodes| nodes.contains(node))
         && tx.nodes().get(node).is_some_and(|node| faulty_device(&in_place, node).is_none());
-    let placed = if is_usable { Some(in_place) } else { replicas::beside_moved_data(tx, &task, node, tx.now()) };
+    let placed = if is_usable {
+        replicas::beside_neighbours(tx, &in_place, tx.now()).or(Some(in_place))
+    } else {
+        replicas::beside_moved_data(tx, &task, node, tx.now())
+    };
     let Some(placed) = placed else { return Ok(false) };
 
     let used = uses.total_usage(&allocation.task);
@@ -135,6 +142,15 @@ fn settle_running(
     })?;
     tx.put(placed)?;
     Ok(true)
+}
+
+/// Returns whether a running replica is to move to the services on its bridge. A waiting job would take the devices there
+/// while it stops.
+fn should_follow_neighbours(tx: &Tx<'_>, task: &Task) -> bool {
+    task.desired == TaskState::Running
+        && task.status.state == TaskState::Running
+        && tx.job_index().waiting().next().is_none()
+        && replicas::beside_neighbours(tx, task, tx.now()).is_some()
 }
 
 /// Stops the task of a replica whose turn has ended. One that a user has deployed cannot delay that without limit.

@@ -15,7 +15,7 @@ use super::endpoint::{JoinContext, apply_sysctls, enable_ipv6, interface_name, r
 use super::{ActiveNetwork, NetworkBackend, NetworkCore, bridge, refused, refused_batch};
 use crate::error::Error;
 use crate::ident;
-use crate::ipam::{self, AddressAllocator};
+use crate::ipam::{self, AddressAllocator, UsedSubnets};
 use crate::model::{Endpoint, Network, link_local_prefix};
 use crate::netlink::{IpVlanFlags, IpVlanMode, MacvlanMode, NetlinkBatch, Rtnl, StackedLink, StackedLinkKind};
 use crate::settings::{EndpointSettings, check_interface_name, mtu};
@@ -120,12 +120,7 @@ impl NetworkCore {
         }
         let parent = settings.parent.clone().unwrap_or_else(|| own_wire(&id));
         self.check_parent(&parent, settings.kind)?;
-        let mut taken = self.used_subnets(&parent)?;
-        let mut given = spec.ipam.pools.iter().filter_map(|pool| pool.subnet.as_deref()?.parse::<Subnet>().ok());
-        if given.any(|subnet| !subnet.base().is_unspecified()) {
-            // The subnet is that of the connected network, to which the host has a route as well.
-            taken.routes.clear();
-        }
+        let taken = self.subnets_to_avoid(&spec, &parent)?;
         let subnets = ipam::plan(&spec, &self.options.pools, &taken)?;
         spec.ipam.pools.clear();
         let network =
@@ -144,6 +139,30 @@ impl NetworkCore {
                 Err(error)
             }
         }
+    }
+
+    fn subnets_to_avoid(&mut self, spec: &NetworkSpec, parent: &str) -> Result<UsedSubnets, Error> {
+        let mut taken = self.used_subnets(parent)?;
+        let mut given = spec.ipam.pools.iter().filter_map(|pool| pool.subnet.as_deref()?.parse::<Subnet>().ok());
+        if given.any(|subnet| !subnet.base().is_unspecified()) {
+            // The subnet is that of the connected network, to which the host has a route as well.
+            taken.routes.clear();
+        }
+        Ok(taken)
+    }
+
+    /// Checks a network's settings, and that its parent exists or can be created. Returns the subnets that it must avoid.
+    pub(super) fn check_direct(&mut self, spec: &NetworkSpec) -> Result<UsedSubnets, Error> {
+        let settings = DirectSettings::parse(spec, self.options.mtu)?;
+        let Some(parent) = settings.parent else { return self.subnets_to_avoid(spec, "") };
+
+        let base = sub_interface(&parent).map(|(base, _)| base);
+        for name in [parent.as_str()].into_iter().chain(base) {
+            if self.rtnl.link(name).map_err(refused(format!("look up interface {name}")))?.is_some() {
+                return self.subnets_to_avoid(spec, &parent);
+            }
+        }
+        Err(Error::Interface { name: parent, reason: "there is no such interface on this machine".to_owned() })
     }
 
     /// Sets up the parent interface, which is created if it is ours.

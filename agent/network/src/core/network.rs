@@ -35,23 +35,43 @@ impl NetworkCore {
         if spec.config_only {
             return self.create_config(spec);
         }
+        self.complete(&mut spec)?;
+        if is_direct(&spec.driver) { self.create_direct(spec) } else { self.create_bridge_network(spec, None, None) }
+    }
+
+    /// Checks that a network could be created once those with the `replaced` names are gone. Changes nothing.
+    pub(crate) fn check_replacement(&mut self, mut spec: NetworkSpec, replaced: &[String]) -> Result<(), Error> {
+        self.complete(&mut spec)?;
+        let mut taken = if is_direct(&spec.driver) {
+            self.check_direct(&spec)?
+        } else {
+            let settings = BridgeSettings::parse(&spec, self.options.mtu)?;
+            self.used_subnets(settings.name.as_deref().unwrap_or_default())?
+        };
+
+        taken.networks.retain(|(_, name)| !replaced.contains(name));
+        ipam::plan(&spec, &self.options.pools, &taken).map(drop)
+    }
+
+    /// Fills in a definition from its template and the daemon's defaults, and checks its driver.
+    fn complete(&mut self, spec: &mut NetworkSpec) -> Result<(), Error> {
         if let Some(name) = spec.config_from.clone() {
-            self.configure(&mut spec, &name)?;
+            self.configure(spec, &name)?;
         }
         match spec.driver.as_str() {
             "" => spec.driver = "bridge".into(),
             "bridge" => {}
             driver if is_direct(driver) => {}
-            "host" | "null" | "none" => return Err(Error::Single(spec.driver)),
+            "host" | "null" | "none" => return Err(Error::Single(spec.driver.clone())),
             // Networks that span machines are created by the cluster: see `create_overlay`.
-            _ => return Err(Error::Driver(spec.driver)),
+            _ => return Err(Error::Driver(spec.driver.clone())),
         }
         if let Some(defaults) = self.options.network_options.get(&spec.driver) {
             for (option, value) in defaults {
                 spec.options.entry(option.clone()).or_insert_with(|| value.clone());
             }
         }
-        if is_direct(&spec.driver) { self.create_direct(spec) } else { self.create_bridge_network(spec, None, None) }
+        Ok(())
     }
 
     /// Creates this machine's part of a network that spans machines, with everything as the cluster has decided it.

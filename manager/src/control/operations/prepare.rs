@@ -340,6 +340,7 @@ impl ControlApi {
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
         self.check_replacements(&planned)?;
+        self.check_new_networks(&planned.writes).await?;
         for message in self.ignored_settings(&prepared.desired, &prepared.ignored_keys, &planned).await {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }

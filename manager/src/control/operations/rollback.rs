@@ -22,7 +22,7 @@ use crate::{
         plan::{PlanningFacts, PreparedPlan, plan_rollback},
         watch::OperationFailure,
     },
-    networks::is_cluster,
+    networks::{is_cluster, replacement},
     revisions::{self, RevisionSource},
 };
 
@@ -167,6 +167,9 @@ impl ControlApi {
         self.inner.store.view(|tables| {
             warnings.extend(kept::keep_route_credentials(tables, &mut services, &revisions::present(tables, project)));
             warnings.extend(kept::unrestored(tables, &services));
+            for spec in &mut services {
+                replacement::renumber(tables, spec, tables.services().named(&spec.name).map(|there| &there.spec));
+            }
         });
 
         let one_off_gpus = self.one_off_gpus(project).await?;

@@ -26,16 +26,19 @@ impl ControlApi {
     #[hoist_toolbox::boxed]
     pub async fn plan(&self, name: &str, request: UpRequest) -> Result<Plan, ControlError> {
         let prepared = self.prepare(name, request).await?;
-        if self.inner.store.view(is_cluster) {
-            return Ok(self.preview(&prepared)?.plan);
-        }
+        let planned = if self.inner.store.view(is_cluster) {
+            self.preview(&prepared)?
+        } else {
+            let found: Vec<_> = prepared.known.containers.values().cloned().collect();
+            let planned = self.inner.store.try_out(|tx| {
+                adoption::record(tx, name, &self.inner.node, &found)?;
+                plan(tx, &prepared.desired, &prepared.options, &prepared.known)
+            });
+            planned.await??
+        };
 
-        let found: Vec<_> = prepared.known.containers.values().cloned().collect();
-        let planned = self.inner.store.try_out(|tx| {
-            adoption::record(tx, name, &self.inner.node, &found)?;
-            plan(tx, &prepared.desired, &prepared.options, &prepared.known)
-        });
-        Ok(planned.await??.plan)
+        self.check_new_networks(&planned.writes).await?;
+        Ok(planned.plan)
     }
 
     /// Refuses to start a project beside the containers that it had before its directory was renamed.

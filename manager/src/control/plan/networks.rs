@@ -179,6 +179,9 @@ pub(super) fn carry_over(tx: &mut Tx<'_>, old: &ClusterNetwork) -> Result<(), St
         if service.spec_hash != before.spec_hash {
             service.spec.task.image = exact_image(tx, before);
         }
+        if let Some(previous) = &mut service.previous {
+            replacement::renumber(tx, previous, Some(&service.spec));
+        }
         Some(service)
     });
     moved.collect::<Vec<_>>().into_iter().try_for_each(|service| replacement::store(tx, service))
