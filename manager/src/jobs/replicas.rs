@@ -11,7 +11,7 @@ use hoist_proto::{
         ServiceSpec, Task, TaskSpec, TaskState,
     },
 };
-use hoist_scheduler::SchedulerSnapshot;
+use hoist_scheduler::{SchedulerSnapshot, set_aside_device};
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::{JobRequestError, QueuePassView, check, owners, site, submit::next_numbers};
@@ -217,12 +217,29 @@ pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId, n
 
 /// Returns a task with a place beside its neighbours on a bridge, if it is cut off from them and there is room now.
 pub(crate) fn beside_neighbours(tables: &Tables, task: &Task, now: Timestamp) -> Option<Task> {
-    let better = bridges::better_nodes(tables, task);
-    let node = better.iter().filter_map(|id| tables.nodes().get(id)).find(|node| may_use(tables, task, node, now))?;
+    place_on_first(tables, task, bridges::better_nodes(tables, task), now)
+}
 
-    let moved = Task { node: Some(node.id.clone()), devices: Vec::new(), ..task.clone() };
-    let placed = SchedulerSnapshot::of(tables).place(&Task { id: TaskId::random(), ..moved.clone() }).ok()?;
-    Some(Task { devices: placed.devices, ..moved })
+/// Returns a task with a place on another node, if its devices are set aside and its own node has no others free.
+pub(crate) fn away_from_set_aside_devices(tables: &Tables, task: &Task, now: Timestamp) -> Option<Task> {
+    let own = tables.nodes().get(task.node.as_ref()?)?;
+    set_aside_device(task, own)?;
+
+    let unplaced = Task { node: None, devices: Vec::new(), ..task.clone() };
+    let nodes = std::iter::once(own.id.clone()).chain(candidate_nodes(tables, &unplaced).ok()?);
+    place_on_first(tables, task, nodes.collect(), now).filter(|placed| placed.node != task.node)
+}
+
+/// Returns a task with a place on the first of these nodes that it may use, and that has room now.
+fn place_on_first(tables: &Tables, task: &Task, nodes: Vec<NodeId>, now: Timestamp) -> Option<Task> {
+    let mut allowed =
+        nodes.iter().filter_map(|id| tables.nodes().get(id)).filter(|node| may_use(tables, task, node, now));
+
+    allowed.find_map(|node| {
+        let moved = Task { node: Some(node.id.clone()), devices: Vec::new(), ..task.clone() };
+        let placed = SchedulerSnapshot::of(tables).place(&Task { id: TaskId::random(), ..moved.clone() }).ok()?;
+        Some(Task { devices: placed.devices, ..moved })
+    })
 }
 
 /// Returns a task's [`candidate_nodes`], with the data that binds it to them, if any does.

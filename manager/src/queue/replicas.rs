@@ -127,7 +127,9 @@ fn settle_running(
     let is_usable = replicas::candidate_nodes(tx, &task).is_ok_and(|nodes| nodes.contains(node))
         && tx.nodes().get(node).is_some_and(|node| faulty_device(&in_place, node).is_none());
     let placed = if is_usable {
-        replicas::beside_neighbours(tx, &in_place, tx.now()).or(Some(in_place))
+        replicas::beside_neighbours(tx, &in_place, tx.now())
+            .or_else(|| replicas::away_from_set_aside_devices(tx, &in_place, tx.now()))
+            .or(Some(in_place))
     } else {
         replicas::beside_moved_data(tx, &task, node, tx.now())
     };
