@@ -121,6 +121,7 @@ fn a_replica_in_the_queue_stays_beside_the_data_on_its_bridge() {
     assert_eq!(shop.node_of("shop_web"), "w2");
     assert!(shop.m1("job logs 1").stderr.contains("is the replica"));
 
+    shop.m1("job submit --hold --gpus 1 busybox true").ok();
     shop.m1("volume move shop_data w1").ok();
     assert!(wait_until(|| shop.nodes_of("shop_web") == ["w1"]), "{}", shop.m1("service ps shop_web").stdout);
 

@@ -137,7 +137,7 @@ fn a_network_that_cannot_be_created_is_refused_before_its_containers_stop() {
 }
 
 #[test]
-fn a_rollback_keeps_the_fixed_address_that_fits_the_new_subnet() {
+fn impossible_addresses_are_refused_and_a_rollback_keeps_the_one_that_fits_the_new_subnet() {
     let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
     let numbered = |third: u8| {
         let address = format!("depends_on: [db]\n    networks: {{default: {{ipv4_address: 172.29.{third}.9}}}}");
@@ -145,6 +145,13 @@ fn a_rollback_keeps_the_fixed_address_that_fits_the_new_subnet() {
             .replace("depends_on: [db]", &address)
     };
     shop.up(&numbered(1)).ok();
+
+    for impossible in ["172.29.1.1}", "172.29.1.255}"] {
+        let refused = shop.up(&numbered(1).replace("172.29.1.9}", impossible));
+        assert!(refused.stderr.contains("choose another address"), "{refused:#?}");
+    }
+    let refused = shop.up(&with_network("{driver_opts: {com.docker.network.bridge.name: lo}}"));
+    assert!(refused.stderr.contains("nothing was changed"), "{refused:#?}");
 
     assert_ne!(shop.up(&numbered(2).replace("exit 0", "exit 1")).code, 0);
     shop.wait_for("m1", "compose exec -T web ip address", "172.29.2.9");

@@ -237,7 +237,16 @@ fn place_on_first(tables: &Tables, task: &Task, nodes: Vec<NodeId>, now: Timesta
 
     allowed.find_map(|node| {
         let moved = Task { node: Some(node.id.clone()), devices: Vec::new(), ..task.clone() };
-        let placed = SchedulerSnapshot::of(tables).place(&Task { id: TaskId::random(), ..moved.clone() }).ok()?;
+        let mut snapshot = SchedulerSnapshot::of(tables);
+
+        // The scheduler has yet to see what the queue has just started or passed on.
+        let is_promised =
+            |other: &Task| other.desired <= TaskState::Running && other.status.state < TaskState::Assigned;
+        for other in tables.tasks_on(&node.id).filter(|other| other.id != task.id && is_promised(other)) {
+            snapshot.keep_room(other);
+        }
+
+        let placed = snapshot.place(&Task { id: TaskId::random(), ..moved.clone() }).ok()?;
         Some(Task { devices: placed.devices, ..moved })
     })
 }

@@ -2,17 +2,20 @@
 //!
 //! This is a preference: a task that has no room beside its neighbours runs elsewhere, since it may not need them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use hoist_proto::{
     id::{NetworkId, NodeId, TaskId},
     label,
-    spec::{Availability, NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec, TaskState},
+    spec::{Availability, Job, Node, NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec, TaskState},
 };
 use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
 use hoist_store::Tables;
 
-use super::{AffinityResolver, NodeAffinity, awaited, data, is_bound_to_nodes, moves, volumes};
+use super::{AffinityResolver, NodeAffinity, awaited, data, is_bound_to_nodes, moves, partitions, volumes};
 use crate::{
     claims,
     tasks::{is_lost, new_task},
@@ -59,10 +62,15 @@ pub(crate) fn neighbours<'a>(tables: &'a Tables, task: &'a Task) -> Vec<&'a Serv
 /// Returns the node of each task of a service that has a container, or is getting one.
 fn present_nodes<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = &'a NodeId> {
     let is_present = |task: &Task| {
-        // A replica in the queue has its node before it is assigned.
         task.status.state <= TaskState::Running && task.desired <= TaskState::Running && !is_lost(tables, task)
     };
-    tables.tasks_of(&service.id).filter(move |task| is_present(task)).filter_map(|task| task.node.as_ref())
+    let of_tasks =
+        tables.tasks_of(&service.id).filter(move |task| is_present(task)).filter_map(|task| task.node.as_ref());
+
+    // A replica in the queue keeps its node between two of its tasks.
+    let is_own = |job: &Job| job.spec.replica.as_ref().is_some_and(|replica| replica.service == service.id);
+    let jobs = service.is_in_queue().then(|| tables.open_replica_jobs()).into_iter().flatten();
+    of_tasks.chain(jobs.filter(move |job| is_own(job)).flat_map(|job| &job.status.nodes))
 }
 
 fn is_drained(tables: &Tables, node: &NodeId) -> bool {
@@ -107,8 +115,17 @@ fn possible_nodes(resolver: &mut AffinityResolver, tables: &Tables, service: &Se
         return present;
     }
 
-    let free = with_room(tables, service, 1, allowed.iter().cloned().collect());
+    let probe = new_task(service, 1, None, TaskId::random());
+    let is_open = |node: &Arc<Node>| partitions::is_in_partition(tables, &probe, node) && !is_reserved(tables, node);
+    let open = allowed.iter().filter(|id| tables.nodes().get(id).is_some_and(is_open));
+
+    let free = with_room(tables, service, 1, open.cloned().collect());
     if free.is_empty() { allowed } else { free.into_iter().collect() }
+}
+
+fn is_reserved(tables: &Tables, node: &Arc<Node>) -> bool {
+    let mut reservations = tables.queue().into_iter().flat_map(|queue| &queue.spec.reservations);
+    reservations.any(|reservation| partitions::members(std::slice::from_ref(node), &reservation.constraints)[0])
 }
 
 /// Returns those of the nodes on which the scheduler would place another task of a service now.
@@ -265,8 +282,6 @@ pub fn unreachable_neighbour<'a>(tables: &'a Tables, service: &'a Service) -> Op
 
 #[cfg(test)]
 mod tests {
-    use hoist_proto::spec::{Availability, Node};
-
     use super::*;
     use crate::testing::TestControlPlane;
 

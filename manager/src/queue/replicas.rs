@@ -10,7 +10,7 @@ use hoist_proto::{
     id::NodeId,
     spec::{
         AssignedDevice, Job, JobState, NodeState, ReplicaAllocation, ReplicaSlot, ServiceLifecycle, ServiceMode, Task,
-        TaskState,
+        TaskState, WaitCause,
     },
 };
 use hoist_scheduler::faulty_device;
@@ -22,6 +22,7 @@ use crate::{
         AttemptOutcome, MAX_RESTRICTED_GRACE, close, close_with_usage, count, owners::StartPermit, replicas,
         start_pause,
     },
+    placement::bridges,
     tasks::{RestartVerdict, is_lost, release::awaits_rollback, verdict},
 };
 
@@ -100,9 +101,6 @@ fn settle_running(
         if is_leaving && task.desired <= TaskState::Running {
             // The orchestrator then creates a successor, which waits in the queue.
             tx.modify::<Task>(&task.id, give_way)?;
-        } else if should_follow_neighbours(tx, &task) {
-            tracing::info!(task = %task.name, "moving a replica to the services on its bridge network");
-            tx.modify::<Task>(&task.id, give_way)?;
         } else if let Some(why) = task.status.error.clone().filter(|_| task.status.state == TaskState::Pending) {
             withdraw(tx, job, &task, why)?;
         } else if task.devices != allocation.devices {
@@ -146,13 +144,34 @@ fn settle_running(
     Ok(true)
 }
 
-/// Returns whether a running replica is to move to the services on its bridge. A waiting job would take the devices there
-/// while it stops.
-fn should_follow_neighbours(tx: &Tx<'_>, task: &Task) -> bool {
-    task.desired == TaskState::Running
-        && task.status.state == TaskState::Running
-        && tx.job_index().waiting().next().is_none()
-        && replicas::beside_neighbours(tx, task, tx.now()).is_some()
+/// Stops a replica that is cut off from the services on its bridge, if its successor gets devices beside them. This comes
+/// after a pass has started its jobs, which would otherwise take those devices while the replica stops.
+pub(super) fn follow_neighbours(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+    let allocated = tx.open_replica_jobs().filter_map(|job| tx.tasks().get(&job.status.allocation.as_ref()?.task));
+    let tasks: Vec<&Arc<Task>> = allocated.collect();
+    let runs = |task: &Task| task.desired == TaskState::Running && task.status.state >= TaskState::Assigned;
+
+    // One at a time, since two could count on the same devices.
+    let is_changing = |task: &Task| !runs(task) && !bridges::neighbours(tx, task).is_empty();
+    let is_cut_off = |task: &Task| {
+        task.status.state == TaskState::Running && replicas::beside_neighbours(tx, task, tx.now()).is_some()
+    };
+    let Some(task) = tasks.iter().find(|task| runs(task) && is_cut_off(task)) else { return Ok(()) };
+    if tasks.iter().any(|task| is_changing(task)) || tx.job_index().waiting().any(|run| awaits_devices(run.first)) {
+        return Ok(());
+    }
+
+    let id = task.id.clone();
+    tracing::info!(task = %task.name, "moving a replica to the services on its bridge network");
+    tx.modify::<Task>(&id, give_way)
+}
+
+/// Returns whether the queue may be keeping free devices for a waiting job.
+fn awaits_devices(job: &Job) -> bool {
+    let resources = &job.spec.each;
+    let needs_devices = !resources.devices.is_empty() || !resources.requests.is_empty();
+
+    needs_devices && !job.status.held && matches!(job.status.wait_cause, None | Some(WaitCause::Priority))
 }
 
 /// Stops the task of a replica whose turn has ended. One that a user has deployed cannot delay that without limit.

@@ -198,6 +198,7 @@ pub(super) async fn gated_pass(
             let plan = view.plan(tx);
             carry_out(tx, &view, plan, gate)?;
             let wake = wake.into_iter().chain(budget::enforce(tx, now)?).min();
+            replicas::follow_neighbours(tx)?;
             replicas::explain(tx)?;
             // Reasons and expected times change as time passes.
             sweep.end_with(tx.committed(), before.is_some_and(|before| *tx.job_index().counts() != before));

@@ -46,11 +46,27 @@ impl NetworkCore {
             self.check_direct(&spec)?
         } else {
             let settings = BridgeSettings::parse(&spec, self.options.mtu)?;
+            settings.name.iter().try_for_each(|name| self.check_bridge_name(name, replaced))?;
             self.used_subnets(settings.name.as_deref().unwrap_or_default())?
         };
 
         taken.networks.retain(|(_, name)| !replaced.contains(name));
         ipam::plan(&spec, &self.options.pools, &taken).map(drop)
+    }
+
+    fn check_bridge_name(&mut self, name: &str, replaced: &[String]) -> Result<(), Error> {
+        let refuse = |reason: String| Err(Error::Interface { name: name.to_owned(), reason });
+
+        let mut staying =
+            self.networks.values().map(|net| &net.network).filter(|net| !replaced.contains(&net.spec.name));
+        if let Some(other) = staying.find(|network| network.bridge.as_deref() == Some(name)) {
+            return refuse(format!("it is the bridge of network {}", other.spec.name));
+        }
+
+        match self.rtnl.link(name).map_err(refused(format!("look up interface {name}")))? {
+            Some(link) if !link.bridge => refuse("it exists and is not a bridge".to_owned()),
+            _ => Ok(()),
+        }
     }
 
     /// Fills in a definition from its template and the daemon's defaults, and checks its driver.

@@ -1,6 +1,9 @@
 //! Plans a project's networks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use hoist_proto::{
     config_hash,
@@ -12,7 +15,7 @@ use hoist_proto::{
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 
 use super::{ProjectPlanner, exact_image};
 use crate::{
@@ -24,6 +27,8 @@ use crate::{
 
 /// Plans the networks; returns the record's id for each key.
 pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
+    check_fixed_addresses(planner)?;
+
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
     // Several keys may name the same network. A definition counts before an external declaration.
@@ -112,6 +117,42 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         ids.insert(wanted.key.clone(), id);
     }
     Ok(ids)
+}
+
+/// Refuses a fixed address that no container can get. The node would only notice once the old container is gone.
+fn check_fixed_addresses(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
+    let desired = planner.desired;
+    for service in desired.services.iter().filter(|service| !service.spec.is_scaled_to_zero()) {
+        for attachment in &service.spec.task.container.networks {
+            let network = desired.networks.iter().find(|one| !one.external && one.spec.name == attachment.network);
+            let Some((network, address)) = network.zip(attachment.ipv4) else { continue };
+
+            if let Some(owner) = reserved_for(&network.spec, address) {
+                return Err(ControlError::invalid(format!(
+                    "service {:?}: ipv4_address {address} is the {owner} of network {}; choose another address",
+                    service.key, attachment.network
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn reserved_for(network: &NetworkSpec, address: Ipv4Addr) -> Option<&'static str> {
+    // With other drivers or with options, a network may have no gateway.
+    let is_plain = matches!(network.driver.as_str(), "" | "bridge") && network.options.is_empty();
+
+    network.ipam.pools.iter().filter(|_| is_plain).find_map(|pool| {
+        let subnet = pool.subnet.as_ref()?.parse::<Ipv4Net>().ok().filter(|subnet| subnet.prefix_len() < 31)?;
+        let default_gateway =
+            subnet.hosts().next().filter(|_| pool.ip_range.is_none() && pool.aux_addresses.is_empty());
+
+        if pool.gateway.or(default_gateway.map(Into::into)) == Some(address.into()) {
+            Some("gateway")
+        } else {
+            [subnet.network(), subnet.broadcast()].contains(&address).then_some("network or broadcast address")
+        }
+    })
 }
 
 /// Returns the running tasks on a network.
