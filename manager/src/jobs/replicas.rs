@@ -215,6 +215,11 @@ pub(crate) fn beside_moved_data(tables: &Tables, task: &Task, former: &NodeId, n
     Some(Task { devices: placed.devices, ..moved })
 }
 
+/// Returns whether a task shares a bridge with other services.
+pub(crate) fn has_neighbours(tables: &Tables, task: &Task) -> bool {
+    !bridges::neighbours(tables, task).is_empty()
+}
+
 /// Returns a task with a place beside its neighbours on a bridge, if it is cut off from them and there is room now.
 pub(crate) fn beside_neighbours(tables: &Tables, task: &Task, now: Timestamp) -> Option<Task> {
     place_on_first(tables, task, bridges::better_nodes(tables, task), now)

@@ -22,7 +22,6 @@ use crate::{
         AttemptOutcome, MAX_RESTRICTED_GRACE, close, close_with_usage, count, owners::StartPermit, replicas,
         start_pause,
     },
-    placement::bridges,
     tasks::{RestartVerdict, is_lost, release::awaits_rollback, verdict},
 };
 
@@ -152,7 +151,7 @@ pub(super) fn follow_neighbours(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let runs = |task: &Task| task.desired == TaskState::Running && task.status.state >= TaskState::Assigned;
 
     // One at a time, since two could count on the same devices.
-    let is_changing = |task: &Task| !runs(task) && !bridges::neighbours(tx, task).is_empty();
+    let is_changing = |task: &Task| !runs(task) && replicas::has_neighbours(tx, task);
     let is_cut_off = |task: &Task| {
         task.status.state == TaskState::Running && replicas::beside_neighbours(tx, task, tx.now()).is_some()
     };
