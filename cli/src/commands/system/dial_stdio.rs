@@ -1,15 +1,17 @@
 //! `hoist system dial-stdio`
 
-use std::cell::Cell;
+use std::{cell::Cell, io::ErrorKind};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::io::InspectReader;
 
 use crate::{
     CommandResult, Context, Exit,
     client::{ClientError, LIVENESS_CHECK_DELAY},
 };
+
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Connects standard input and output to the daemon's socket, for a client at the other end of an SSH connection.
 pub async fn run(cx: &Context, no_start: bool) -> CommandResult {
@@ -26,18 +28,29 @@ pub async fn run(cx: &Context, no_start: bool) -> CommandResult {
     let responses = InspectReader::new(reader, |_| is_unanswered.set(false));
 
     tokio::select! {
-        forwarded = forward_responses(responses) => forwarded,
+        forwarded = forward_responses(responses, tokio::io::stdout()) => forwarded,
         () = forward_requests(requests, writer) => Ok(Exit::OK),
         hung = watch_daemon(cx, &is_unanswered) => hung,
     }
 }
 
-async fn forward_responses(mut daemon: impl AsyncRead + Unpin) -> CommandResult {
-    let mut client = tokio::io::stdout();
+/// Passes on all that the daemon sends. `tokio::io::copy` would drop the last response if the next read fails.
+async fn forward_responses(mut daemon: impl AsyncRead + Unpin, mut client: impl AsyncWrite + Unpin) -> CommandResult {
+    let mut buffer = vec![0; BUFFER_BYTES];
 
-    tokio::io::copy(&mut daemon, &mut client).await?;
-    client.flush().await?;
-    Ok(Exit::OK)
+    loop {
+        let length = match daemon.read(&mut buffer).await {
+            // The daemon has closed the connection without reading all input, as when a command ends at once.
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => 0,
+            read => read?,
+        };
+        if length == 0 {
+            return Ok(Exit::OK);
+        }
+
+        client.write_all(&buffer[..length]).await?;
+        client.flush().await?;
+    }
 }
 
 /// Returns once the client is gone. The end of its input does not show that: it may still wait for a response.
@@ -60,5 +73,24 @@ async fn watch_daemon(cx: &Context, is_unanswered: &Cell<bool>) -> CommandResult
         if is_unanswered.take() {
             cx.client.check_alive().await?;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::UnixStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_response_arrives_although_the_daemon_has_left_input_unread() {
+        let (mut ours, mut daemon) = UnixStream::pair().unwrap();
+        ours.write_all(b"end of input").await.unwrap();
+        daemon.write_all(b"exit 0").await.unwrap();
+        drop(daemon);
+
+        let mut forwarded = Vec::new();
+        assert!(forward_responses(ours, &mut forwarded).await.is_ok());
+        assert_eq!(forwarded, b"exit 0");
     }
 }
