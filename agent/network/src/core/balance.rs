@@ -48,8 +48,12 @@ impl NetworkCore {
     pub(crate) fn reset_connections_to(&mut self, lost: &LostPeers) {
         let network = lost.network.as_str();
         let Some(tunnel) = self.tunnel_of(network) else { return };
-        let still_lost = lost.peers.iter().filter(|peer| tunnel.peers.get(&peer.id).is_none_or(|now| now.lost));
-        let members: Vec<IpAddr> = still_lost.flat_map(|peer| peer.addresses.iter().copied()).collect();
+
+        // Connections are found by address, and a new task may have got that of a lost one.
+        let living = tunnel.peers.values().filter(|peer| !peer.lost);
+        let in_use: BTreeSet<&IpAddr> = living.flat_map(|peer| &peer.addresses).collect();
+        let lost_addresses = lost.peers.iter().flat_map(|peer| &peer.addresses);
+        let members: Vec<IpAddr> = lost_addresses.filter(|address| !in_use.contains(address)).copied().collect();
         if members.is_empty() {
             return;
         }

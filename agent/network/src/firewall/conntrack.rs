@@ -25,6 +25,15 @@ const TUPLE_PROTOCOL: u16 = 2;
 const PROTOCOL_NUMBER: u16 = 1;
 const DESTINATION_PORT: u16 = 3;
 
+/// Identifies a record by the packets that come back, because only those name the destination that is gone.
+///
+/// Between listing and deleting, a client may reuse its port for a connection to another destination. That connection has
+/// the same original tuple, and it can get the same id from the kernel. Without its record, it would never get its answer.
+struct RecordKey {
+    family: u8,
+    reply_tuple: Vec<u8>,
+}
+
 /// The connection tracking of one network namespace.
 #[derive(Debug)]
 pub(crate) struct Conntrack(NetlinkSocket);
@@ -37,40 +46,51 @@ impl Conntrack {
 
     /// Removes the records of all UDP connections to these ports.
     pub(crate) fn delete_udp_entries(&mut self, ports: &[u16]) -> Result<(), NetlinkError> {
-        self.forget(|original, _| udp_destination(original).is_some_and(|port| ports.contains(&port)))
+        let records = self.find(|original, _| udp_destination(original).is_some_and(|port| ports.contains(&port)))?;
+        self.delete(&records)
     }
 
     /// Removes the records of all connections whose replies come from these addresses.
     pub(crate) fn delete_by_reply_source(&mut self, addresses: &[IpAddr]) -> Result<(), NetlinkError> {
-        self.forget(|_, reply| source(reply).is_some_and(|address| addresses.contains(&address)))
+        let records = self.find_by_reply_source(addresses)?;
+        self.delete(&records)
     }
 
-    /// Removes the records whose original and reply tuples match.
-    fn forget(&mut self, matches: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), NetlinkError> {
-        let mut found: Vec<(u8, Vec<u8>)> = Vec::new();
-        let body = |family: u8| [family, libc::NFNETLINK_V0 as u8, 0, 0];
+    fn find_by_reply_source(&mut self, addresses: &[IpAddr]) -> Result<Vec<RecordKey>, NetlinkError> {
+        self.find(|_, reply| source(reply).is_some_and(|address| addresses.contains(&address)))
+    }
+
+    /// Lists the records whose original and reply tuples match.
+    fn find(&mut self, matches: impl Fn(&[u8], &[u8]) -> bool) -> Result<Vec<RecordKey>, NetlinkError> {
+        let mut found = Vec::new();
+
         self.0.dump_once(
             CONNTRACK_SUBSYSTEM | IPCTNL_MSG_CT_GET,
             libc::NLM_F_DUMP,
-            |out| out.extend_from_slice(&body(libc::AF_UNSPEC as u8)),
+            |out| out.extend_from_slice(&header(libc::AF_UNSPEC as u8)),
             |_, answer| {
-                let Some((family, rest)) = answer.first().zip(answer.get(4..)) else { return };
+                let Some((&family, rest)) = answer.first().zip(answer.get(4..)) else { return };
                 let tuple = |wanted: u16| attributes(rest).find(|(kind, _)| *kind == wanted).map(|(_, tuple)| tuple);
-                if let Some((tuple, reply)) = tuple(TUPLE_ORIGINAL).zip(tuple(TUPLE_REPLY))
-                    && matches(tuple, reply)
+                if let Some((original, reply)) = tuple(TUPLE_ORIGINAL).zip(tuple(TUPLE_REPLY))
+                    && matches(original, reply)
                 {
-                    found.push((*family, tuple.to_vec()));
+                    found.push(RecordKey { family, reply_tuple: reply.to_vec() });
                 }
             },
         )?;
-        for (family, tuple) in found {
+        Ok(found)
+    }
+
+    fn delete(&mut self, records: &[RecordKey]) -> Result<(), NetlinkError> {
+        for record in records {
             let mut batch = NetlinkBatch::default();
             batch.push(CONNTRACK_SUBSYSTEM | IPCTNL_MSG_CT_DELETE, 0, |out| {
-                out.extend_from_slice(&body(family));
-                AttributeWriter(out).nest(TUPLE_ORIGINAL, |a| a.0.extend_from_slice(&tuple));
+                out.extend_from_slice(&header(record.family));
+                AttributeWriter(out).nest(TUPLE_REPLY, |a| a.0.extend_from_slice(&record.reply_tuple));
             });
+
             match self.0.send(batch) {
-                // The record has expired in the meantime.
+                // The record has expired or been replaced in the meantime.
                 Err((_, refusal)) if refusal.errno == nix::errno::Errno::ENOENT => {}
                 Err((_, refusal)) => return Err(refusal),
                 Ok(()) => {}
@@ -78,6 +98,10 @@ impl Conntrack {
         }
         Ok(())
     }
+}
+
+fn header(family: u8) -> [u8; 4] {
+    [family, libc::NFNETLINK_V0 as u8, 0, 0]
 }
 
 /// Returns the destination port of a tuple, if it is for UDP.
@@ -94,4 +118,50 @@ fn udp_destination(tuple: &[u8]) -> Option<u16> {
 fn source(tuple: &[u8]) -> Option<IpAddr> {
     let (_, addresses) = attributes(tuple).find(|(kind, _)| *kind == TUPLE_ADDRESSES)?;
     read_address(attributes(addresses).find(|(kind, _)| matches!(*kind, SOURCE_V4 | SOURCE_V6))?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, UdpSocket};
+
+    use super::*;
+    use crate::firewall::{VipBackends, VipBalancer};
+    use crate::netlink::Rtnl;
+    use crate::netns;
+
+    const SERVICE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 200));
+    const LOST: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+    const HEALTHY: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
+
+    fn send_to_service(client: &UdpSocket, backend: IpAddr) -> io::Result<()> {
+        VipBalancer::open()?.set(&[VipBackends { address: SERVICE, backends: vec![backend] }])?;
+        client.send_to(b"?", (SERVICE, 80))?;
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root; tests/run runs it"]
+    fn a_connection_that_reuses_the_port_of_a_listed_one_is_kept() {
+        netns::create(|| {
+            let mut batch = NetlinkBatch::default();
+            batch.set_up("lo");
+            Rtnl::open()?.send(batch).unwrap();
+            let mut connections = Conntrack::open()?;
+            let client = UdpSocket::bind("127.0.0.1:0")?;
+
+            send_to_service(&client, LOST)?;
+            let listed = connections.find_by_reply_source(&[LOST])?;
+            assert_eq!(listed.len(), 1);
+
+            // The first connection ends, and the client begins another from the same port.
+            connections.delete(&listed)?;
+            assert_eq!(connections.find_by_reply_source(&[LOST])?.len(), 0);
+            send_to_service(&client, HEALTHY)?;
+
+            connections.delete(&listed)?;
+            assert_eq!(connections.find_by_reply_source(&[HEALTHY])?.len(), 1);
+            Ok(())
+        })
+        .unwrap();
+    }
 }

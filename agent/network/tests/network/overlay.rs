@@ -274,8 +274,16 @@ fn connections_to_a_lost_task_get_a_second_before_they_are_reset() {
 
             report(&lost, 900);
             assert!(!held.is_reset(), "a request in progress can finish");
-            report(&OverlayPeer { serving: false, ..serving }, 2000);
+            report(&OverlayPeer { serving: false, ..serving.clone() }, 2000);
             assert!(!held.is_reset(), "its node has come back in time");
+
+            report(&lost, 900);
+            let successor = OverlayPeer { id: "successor".into(), serving: false, ..serving };
+            runtime.block_on(networks.change_peers("wide", vec![successor.clone()], vec![lost.id.clone()])).unwrap();
+            report(&successor, 2000);
+            assert!(!held.is_reset(), "another task has got its address");
+            runtime.block_on(networks.change_peers("wide", Vec::new(), vec![successor.id])).unwrap();
+
             report(&lost, 1100);
             assert!(held.is_reset());
         };
