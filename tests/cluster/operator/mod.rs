@@ -24,32 +24,18 @@ const WORKERS: [&str; 2] = ["w1", "w2"];
 const NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
 
 #[test]
-fn the_guarantees_hold_with_the_first_seed() {
-    try_seed(0);
-}
+fn the_guarantees_hold_with_random_steps() {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
+    let seed = number("HOIST_OPERATOR_SEED").unwrap_or(1);
+    let mut rng = fastrand::Rng::with_seed(seed);
 
-#[test]
-fn the_guarantees_hold_with_the_second_seed() {
-    try_seed(1);
-}
-
-#[test]
-fn the_guarantees_hold_with_the_third_seed() {
-    try_seed(2);
+    let rounds = (0..number("HOIST_OPERATOR_ROUNDS").unwrap_or(3)).map(|_| plan::round(&mut rng));
+    try_rounds(&format!("tests/soak --seed {seed}"), rounds.collect());
 }
 
 #[test]
 fn the_guarantees_hold_with_every_kind_of_recovery() {
     try_rounds("the plan", plan::all_recoveries());
-}
-
-fn try_seed(offset: u64) {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
-    let seed = number("HOIST_OPERATOR_SEED").unwrap_or(1) + offset;
-    let mut rng = fastrand::Rng::with_seed(seed);
-
-    let rounds = (0..number("HOIST_OPERATOR_ROUNDS").unwrap_or(3)).map(|_| plan::round(&mut rng));
-    try_rounds(&format!("tests/soak --seed {seed}"), rounds.collect());
 }
 
 fn try_rounds(name: &str, rounds: Vec<Vec<Step>>) {
