@@ -8,7 +8,7 @@
 //!   and writes in one transaction. None of them calls another, and [`control`] calls none of them. They follow the
 //!   store's changes; `sweep` makes them look at everything from time to time. `decisions` logs the results.
 //! - `backup_reports`, `claims`, `tasks`, `jobs`, `networks`, `placement` and `revisions` contain the queries on the
-//!   tables that several of these share.
+//!   tables that several of these share. `rollback` writes what belongs to an automatic rollback.
 //! - `peers`, `leader` and `members` make several managers act as one: they handle raft's messages, leadership and
 //!   voting membership. `protocol_version` is the version that the managers use while some of them run an older binary.
 //! - [`ca`] admits nodes and issues their certificates.
@@ -47,6 +47,7 @@ mod protocol_version;
 mod queue;
 mod retry;
 mod revisions;
+mod rollback;
 mod routes;
 mod scheduler;
 mod sweep;

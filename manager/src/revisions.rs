@@ -109,7 +109,8 @@ pub(crate) fn last_good(history: &[Arc<Revision>]) -> Option<&Arc<Revision>> {
 
     // If the newest revision has only undone a failure, going to the one that it has restored would change nothing.
     let differs = |revision: &&Arc<Revision>| !differences(&revision.services, &newest.services).is_empty();
-    let has_same_networks = networks_of(last) == networks_of(newest);
+    let has_same_networks = networks_of(last) == networks_of(newest)
+        || RevisionCause::parse(&newest.cause) == Some(RevisionCause::RollbackTo(last.number));
     let has_undone_failure =
         newest.is_good() && last.number + 1 < newest.number && !differs(&last) && has_same_networks;
     if has_undone_failure { good.find(differs).or(Some(last)) } else { Some(last) }

@@ -18,13 +18,14 @@ volumes: {data: {}}
 ";
 
 const READ_ROWS: &str = "compose exec -T web timeout 2 wget -qO- db/rows";
+const SHOW_LABEL: &str = "network inspect shop_default -f {{.Labels.setting}}";
 
 fn release(step: &str, label: &str) -> String {
     FILE.replace("STEP", step).replace("LABEL", label)
 }
 
 #[test]
-fn a_failed_release_is_rolled_back_onto_the_network_that_it_has_replaced() {
+fn a_failed_release_is_rolled_back_together_with_the_network_that_it_has_changed() {
     let shop = ShopLab::new(1, 1);
     shop.up(&release("exit 0", "one")).ok();
 
@@ -32,6 +33,11 @@ fn a_failed_release_is_rolled_back_onto_the_network_that_it_has_replaced() {
     assert!(failed.code != 0 && failed.stderr.contains("was rolled back"), "{failed:#?}");
     assert!(!failed.stderr.contains("is in use by"), "{failed:#?}");
     shop.wait_for("m1", READ_ROWS, "row");
+    assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "one");
+
+    shop.up(&release("exit 0", "two")).ok();
+    shop.wait_for("m1", READ_ROWS, "row");
+    assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "two");
 }
 
 #[test]
@@ -88,16 +94,93 @@ fn a_stopped_service_of_another_project_starts_on_the_network_that_has_replaced_
 }
 
 #[test]
-fn a_rollback_that_cuts_a_service_off_from_its_database_says_so() {
+fn a_database_stays_reachable_if_the_release_that_has_renamed_their_network_is_rolled_back() {
     let shop = ShopLab::new(1, 0);
     shop.up(&release("exit 0", "one")).ok();
 
-    let renamed = release("exit 1", "one").replace("{default: {", "{default: {name: back, ");
-    let failed = shop.up(&renamed);
-    assert!(failed.stderr.contains(r#"service "web" can no longer reach "db""#), "{failed:#?}");
+    let renamed = |step: &str| release(step, "one").replace("{default: {", "{default: {name: back, ");
+    let failed = shop.up(&renamed("exit 1"));
+    assert!(failed.stderr.contains("was rolled back") && !failed.stderr.contains("no longer reach"), "{failed:#?}");
+    shop.wait_for("m1", READ_ROWS, "row");
 
+    shop.up(&renamed("exit 0")).ok();
+    shop.wait_for("m1", READ_ROWS, "row");
+    let networks = shop.m1("inspect shop-db-1 -f {{.NetworkSettings.Networks}}").ok();
+    assert!(networks.contains("back") && !networks.contains("shop_default"), "{networks}");
+}
+
+fn single_machine() -> ShopLab {
+    ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]))
+}
+
+/// A service's port cannot be published on this network.
+const FOREIGN_BINDING: &str = "{driver_opts: {com.docker.network.bridge.host_binding_ipv4: 203.0.113.9}}";
+const TOO_SMALL: &str = "{ipam: {config: [{subnet: 172.29.1.0/30}]}}";
+
+#[test]
+fn services_that_cannot_start_on_a_changed_network_get_the_earlier_one_back() {
+    let with_port = |network: &str| with_network(network).replace("volumes: ['data", "ports: ['80'], volumes: ['data");
+
+    for (shop, mistakes) in [(single_machine(), &[FOREIGN_BINDING, TOO_SMALL][..]), (ShopLab::new(1, 1), &[TOO_SMALL])]
+    {
+        shop.up(&with_port("{labels: {setting: one}}")).ok();
+
+        for mistake in mistakes {
+            let failed = shop.up(&with_port(mistake));
+            assert_ne!(failed.code, 0, "{mistake}: {failed:#?}");
+            shop.wait_for("m1", READ_ROWS, "row");
+            assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "one", "{mistake}");
+        }
+    }
+}
+
+#[test]
+fn a_manual_rollback_restores_a_network_unless_a_revision_has_worked_with_it() {
+    let shop = single_machine();
+    let without_route = |network: &str| with_network(network).replace("x-hoist-route: shop.localhost:80", "");
+    shop.up(&without_route("{labels: {setting: one}}")).ok();
+    shop.wait_for("m1", "compose history 1", "worked");
+
+    assert_ne!(shop.up(&without_route(TOO_SMALL)).code, 0);
     shop.m1("compose rollback").ok();
     shop.wait_for("m1", READ_ROWS, "row");
+    shop.wait_for("m1", "compose history 3", "worked");
+
+    shop.up(&without_route("{labels: {setting: two}}")).ok();
+    shop.wait_for("m1", "compose history 4", "worked");
+    let rollback = shop.m1("compose rollback 3");
+    assert!(rollback.code == 0 && rollback.stderr.contains("keeps its present settings"), "{rollback:#?}");
+    assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "two");
+}
+
+#[test]
+fn a_container_that_shares_the_network_of_a_rolled_back_service_follows_it() {
+    let shop = single_machine();
+    let with_sidecar = |step: &str, label: &str| {
+        let sidecar = "services:\n  backup: {<<: *common, command: sleep 1000, network_mode: 'service:db'}";
+        release(step, label).replace("services:", sidecar)
+    };
+    shop.up(&with_sidecar("exit 0", "one")).ok();
+
+    assert_ne!(shop.up(&with_sidecar("exit 1", "two")).code, 0);
+    shop.wait_for("m1", READ_ROWS, "row");
+    shop.wait_for("m1", "compose exec -T backup timeout 2 wget -qO- 127.0.0.1/rows", "row");
+}
+
+#[test]
+fn a_working_route_is_not_replaced_by_one_that_the_proxy_cannot_reach() {
+    let shop = single_machine();
+    let isolated =
+        with_network("{internal: true, driver_opts: {com.docker.network.bridge.gateway_mode_ipv4: isolated}}");
+    let first = shop.up(&isolated);
+    assert!(first.code == 0 && first.stderr.contains("the proxy cannot reach"), "{first:#?}");
+
+    shop.up(&release("exit 0", "one")).ok();
+    let containers = shop.m1("compose ps -q").ok();
+
+    let refused = shop.up(&isolated);
+    assert!(refused.code != 0 && refused.stderr.contains("the proxy cannot reach"), "{refused:#?}");
+    assert_eq!(shop.m1("compose ps -q").ok(), containers);
 }
 
 fn with_network(definition: &str) -> String {
@@ -106,7 +189,7 @@ fn with_network(definition: &str) -> String {
 
 #[test]
 fn a_network_that_cannot_be_created_is_refused_before_its_containers_stop() {
-    let alone = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    let alone = single_machine();
     let cluster = ShopLab::new(1, 1);
     alone.m1("network create --subnet 172.30.2.0/24 other").ok();
     cluster.m1("network create -d overlay --subnet 172.30.2.0/24 other").ok();
@@ -137,8 +220,8 @@ fn a_network_that_cannot_be_created_is_refused_before_its_containers_stop() {
 }
 
 #[test]
-fn impossible_addresses_are_refused_and_a_rollback_keeps_the_one_that_fits_the_new_subnet() {
-    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+fn impossible_addresses_are_refused_and_a_rollback_takes_the_one_that_fits_its_subnet() {
+    let shop = single_machine();
     let numbered = |third: u8| {
         let address = format!("depends_on: [db]\n    networks: {{default: {{ipv4_address: 172.29.{third}.9}}}}");
         with_network(&format!("{{ipam: {{config: [{{subnet: 172.29.{third}.0/24}}]}}}}"))
@@ -154,8 +237,11 @@ fn impossible_addresses_are_refused_and_a_rollback_keeps_the_one_that_fits_the_n
     assert!(refused.stderr.contains("nothing was changed"), "{refused:#?}");
 
     assert_ne!(shop.up(&numbered(2).replace("exit 0", "exit 1")).code, 0);
-    shop.wait_for("m1", "compose exec -T web ip address", "172.29.2.9");
+    shop.wait_for("m1", "compose exec -T web ip address", "172.29.1.9");
 
+    shop.up(&numbered(2)).ok();
+    shop.wait_for("m1", "compose history 3", "worked");
     shop.m1("compose rollback 1").ok();
+    shop.wait_for("m1", "compose exec -T web ip address", "172.29.2.9");
     shop.wait_for("m1", READ_ROWS, "row");
 }

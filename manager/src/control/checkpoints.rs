@@ -19,7 +19,7 @@ use crate::{
         inventory, moves,
         volumes::names_of,
     },
-    tasks,
+    rollback, tasks,
 };
 
 fn volumes_of(tables: &Tables, service: &Service) -> BTreeSet<String> {
@@ -42,7 +42,7 @@ fn roll_back(tx: &mut Tx<'_>, id: &ServiceId, spec_hash: &str, why: String) -> R
         return Ok(());
     };
     let changed = tasks::rolled_back(service, *previous, tx.now(), why);
-    tx.put(changed)
+    rollback::store(tx, changed)
 }
 
 fn give_up(tx: &mut Tx<'_>, id: &ServiceId, spec_hash: &str, why: &str) -> Result<(), ControlError> {

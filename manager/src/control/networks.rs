@@ -75,6 +75,7 @@ impl ControlApi {
                     external: false,
                     removing: false,
                     allocation: None,
+                    replaced: None,
                 };
                 let name = network.spec.name.clone();
                 tx.put(network).map_err(|error| match error {

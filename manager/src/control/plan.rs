@@ -5,6 +5,7 @@ mod conflicts;
 mod containers;
 mod existing;
 mod files;
+mod hidden_routes;
 mod networks;
 mod recreation;
 mod revision;
@@ -329,6 +330,7 @@ impl PreparedPlan {
         for service in &self.writes.services {
             placement::check_change(tables, service).map_err(ControlError::Precondition)?;
             self.plan.warnings.extend(data_notices::of_change(tables, service));
+            self.plan.warnings.extend(hidden_routes::check(tables, &self.writes.networks, &service.spec)?);
         }
         Ok(())
     }

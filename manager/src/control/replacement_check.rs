@@ -38,7 +38,7 @@ impl ControlApi {
         Err(ControlError::Precondition(format!("nothing was changed, because {place}{why}")))
     }
 
-    /// Checks the networks that a plan replaces. Their containers stop first, and no rollback brings an old network back.
+    /// Checks the networks that a plan replaces. Their containers stop first, so a mistake would interrupt them all.
     pub(super) async fn check_new_networks(&self, writes: &PlanWrites) -> Result<(), ControlError> {
         let store = &self.inner.store;
         let replaced: Vec<String> = writes.remove_networks.iter().map(|old| old.spec.name.clone()).collect();

@@ -185,6 +185,7 @@ mod tests {
             external: false,
             removing: false,
             allocation: None,
+            replaced: None,
         };
         world.store.update(|tx| tx.put(network)).await.unwrap();
         world

@@ -67,6 +67,7 @@ pub(crate) fn ensure(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         external: false,
         removing: false,
         allocation: None,
+        replaced: None,
     })
 }
 

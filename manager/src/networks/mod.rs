@@ -9,7 +9,7 @@ mod subnets;
 use hoist_store::Tables;
 
 pub(crate) use allocation::wait_for_allocation;
-pub(crate) use subnets::{allocate, check_subnets, overlap, plan};
+pub(crate) use subnets::{allocate, check_subnets, given_subnets, have_common_subnet, overlap, plan};
 
 /// Whether networks can span nodes at all: a single machine has only local ones.
 pub(crate) fn is_cluster(tables: &Tables) -> bool {

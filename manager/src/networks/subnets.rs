@@ -150,6 +150,18 @@ fn routes(tables: &Tables, pools: &[IpNet]) -> Vec<IpNet> {
     IpNet::aggregate(&all.filter(|route| !pools.iter().all(|pool| route.contains(pool))).collect())
 }
 
+/// Returns the subnets that a definition names and uses.
+pub(crate) fn given_subnets(spec: &NetworkSpec) -> Vec<IpNet> {
+    let used = spec.ipam.pools.iter().filter(|pool| spec.unused_pools().all(|unused| unused != *pool));
+    let given = used.filter_map(|pool| pool.subnet.as_ref()?.parse::<IpNet>().ok());
+    given.filter(|subnet| !subnet.addr().is_unspecified()).collect()
+}
+
+pub(crate) fn have_common_subnet(one: &NetworkSpec, other: &NetworkSpec) -> bool {
+    let taken = given_subnets(other);
+    given_subnets(one).into_iter().any(|subnet| taken.iter().any(|taken| overlap(subnet, *taken)))
+}
+
 pub(crate) fn overlap(a: IpNet, b: IpNet) -> bool {
     a.contains(&b) || b.contains(&a)
 }

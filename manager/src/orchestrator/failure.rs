@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::{Timestamp, is_within},
+    id::NetworkId,
     spec::{FailureAction, HealthState, Service, Task, TaskState, TaskStatus, UpdateConfig, UpdateState},
 };
 
@@ -50,6 +51,37 @@ pub(super) fn find(
     release::failed_dependency(context.tables, service)
         .or_else(|| slots.iter().find_map(|slot| unplaced_successor(context, service, slot)))
         .or_else(|| lost_predecessor(context, service))
+        .or_else(|| unplaced_trial(context, service))
+        .or_else(|| lacks_address(context, service))
+}
+
+/// All containers of a network have stopped for its replacement, so none serves while a task waits for an address on it.
+fn lacks_address(context: &mut ReconcileContext<'_>, service: &Service) -> Option<String> {
+    let tables = context.tables;
+    let started = service.update.as_ref()?.started;
+    let is_replacement = |id: &NetworkId| {
+        tables.networks().get(id).is_some_and(|network| network.replaced.is_some() && network.meta.created == started)
+    };
+
+    let unmet = release::unmet_dependencies(tables, service).into_iter();
+    let dependencies = unmet.filter_map(|(dependency, _)| tables.services().named(&dependency.service));
+    let tasks = dependencies.map(|other| &other.id).chain([&service.id]).flat_map(|id| tables.tasks_of(id));
+
+    let waiting = tasks.filter(|task| {
+        task.desired <= TaskState::Running
+            && task.status.state == TaskState::New
+            && task.spec.networks.iter().any(is_replacement)
+    });
+
+    let mut overdue = waiting.filter(|task| is_overdue(context, task));
+    overdue.find_map(|task| Some(format!("container {}: {}", task.name, task.status.error.as_ref()?)))
+}
+
+fn unplaced_trial(context: &mut ReconcileContext<'_>, service: &Service) -> Option<String> {
+    let stranded = checkpoints::stranded(context.tables, service).filter(|stranded| !stranded.has_been_ready)?;
+    let node = stranded.node.display_name();
+
+    is_overdue(context, stranded.task).then(|| format!("it cannot start on node {node}, which has its data"))
 }
 
 /// A lost task gets no successor of its own release, so the service would be down for as long as the new one may take.

@@ -293,6 +293,9 @@ async fn pass(
                     later.insert(service.id.clone());
                     continue;
                 }
+                // The rollback of another service in this pass may have changed it.
+                let Some(service) = tx.services().get(&service.id).cloned() else { continue };
+
                 let decision = decide(tx, &service, now, &mut TaskId::random);
                 if decision.steps.len() > left {
                     // The next pass decides again from the new state, and so produces the remaining steps.

@@ -13,8 +13,8 @@ use hoist_proto::{
 use hoist_store::{StoreError, Tx};
 
 use crate::placement::checkpoints;
-use crate::routes;
 use crate::tasks::skip_allocator;
+use crate::{rollback, routes};
 
 /// One write, with its cause.
 #[derive(Debug, Clone, PartialEq)]
@@ -161,7 +161,9 @@ impl ReconcileStep {
                 task.has_interim_name = false;
             }),
             Self::Forget { task, .. } => tx.remove::<Task>(&task),
-            Self::Service { service, .. } => tx.put(*service).and_then(|()| checkpoints::note_readiness(tx)),
+            Self::Service { service, .. } => {
+                rollback::store(tx, *service).and_then(|()| checkpoints::note_readiness(tx))
+            }
             Self::RemoveService { service, .. } => {
                 pass_dependencies_on(tx, &service)?;
                 tx.remove::<Service>(&service)?;

@@ -131,7 +131,10 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
 
     // A sleeping service is woken for its update, so that the new release is watched like any other.
     let is_untried = service.spec.is_asleep() || checkpoints::awaits_readiness(tables, service);
-    note_progress(context, service, !outdated.is_empty() || busy > 0 || monitored || is_untried);
+    let is_accepted = checkpoints::stranded(tables, service).is_some_and(|stranded| stranded.has_been_ready);
+    let is_starting = busy > 0 && !is_accepted;
+
+    note_progress(context, service, !outdated.is_empty() || is_starting || monitored || is_untried);
 }
 
 /// Empties a slot that is not wanted. A sleeping service keeps its containers, with their logs.

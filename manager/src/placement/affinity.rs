@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     claims,
-    tasks::{container_name, is_lost, new_task, node_name},
+    tasks::{container_name, is_exclusive, is_lost, new_task, node_name},
 };
 
 /// The nodes on which a task must or should run.
@@ -220,6 +220,14 @@ impl AffinityResolver {
 /// Whether the task is bound to certain nodes, so that the scheduler is not free to choose.
 pub(crate) fn is_bound_to_nodes(tables: &Tables, task: &Task) -> bool {
     companions_of(tables, task).next().is_some() || data::tie(tables, task).is_some() || task.spec.files_on.is_some()
+}
+
+/// Whether a task can be neither recreated on its node nor started on another, because its node does not answer.
+pub(crate) fn is_out_of_reach(tables: &Tables, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|id| tables.nodes().get(id));
+    let is_away = node.is_some_and(|node| node.status.state == NodeState::Down || node.status.late);
+
+    is_away && task.slot != 0 && (is_bound_to_nodes(tables, task) || is_exclusive(tables, task))
 }
 
 /// Returns why the task cannot move to another node, or `None` if it can.

@@ -7,8 +7,8 @@ use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        Automation, CheckpointPhase, DataCheckpoint, HealthState, Service, ServiceLifecycle, Task, TaskState,
-        UpdateState,
+        Automation, Availability, CheckpointPhase, DataCheckpoint, HealthState, Node, NodeState, Service,
+        ServiceLifecycle, Task, TaskState, UpdateState,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -93,6 +93,31 @@ pub(crate) fn is_on_trial(tables: &Tables, task: &Task) -> bool {
             && *checkpoint.spec_hash == *task.spec_hash
             && !checkpoint.volumes.is_empty()
     })
+}
+
+/// An update whose only tasks cannot start beside their data, as on a drained node. Its volumes cannot move until it has
+/// ended, so it must not wait.
+pub(crate) struct StrandedUpdate<'a> {
+    pub(crate) task: &'a Task,
+    pub(crate) node: &'a Node,
+    pub(crate) has_been_ready: bool,
+}
+
+pub(crate) fn stranded<'a>(tables: &'a Tables, service: &'a Service) -> Option<StrandedUpdate<'a>> {
+    let checkpoint = of(tables, &service.id).filter(|checkpoint| checkpoint.spec_hash == service.spec_hash)?;
+    let wanted = || tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running);
+    if wanted().any(|task| task.status.state >= TaskState::Assigned && !task.status.state.is_final()) {
+        return None;
+    }
+
+    let task = wanted().find(|task| task.spec_hash == service.spec_hash && task.status.state < TaskState::Assigned)?;
+    let is_closed = |node: &Node| {
+        let takes_task = node.spec.availability == Availability::Active && task.spec.placement.is_met_by(node);
+        node.status.state == NodeState::Ready && !takes_task
+    };
+    let node = checkpoint.volumes.keys().filter_map(|id| tables.nodes().get(id)).find(|node| is_closed(node))?;
+
+    Some(StrandedUpdate { task, node, has_been_ready: checkpoint.phase == CheckpointPhase::Obsolete })
 }
 
 /// Returns whether a service's new release has been let at its data, and has not been ready yet.

@@ -31,7 +31,9 @@ mod stranded;
 mod succession;
 pub(crate) mod volumes;
 
-pub(crate) use affinity::{AffinityResolver, NodeAffinity, is_bound_to_nodes, is_separated_from_companion, why_bound};
+pub(crate) use affinity::{
+    AffinityResolver, NodeAffinity, is_bound_to_nodes, is_out_of_reach, is_separated_from_companion, why_bound,
+};
 pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;
 pub(crate) use returning::place_with_data;

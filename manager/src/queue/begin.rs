@@ -128,6 +128,7 @@ fn shared_network(
         external: false,
         removing: false,
         allocation: None,
+        replaced: None,
     })?;
     Ok(Some((id, name.to_owned())))
 }

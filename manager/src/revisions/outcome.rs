@@ -9,8 +9,8 @@ use hoist_proto::{
     clock::{Timestamp, is_within},
     label::CONFIG_HASH,
     spec::{
-        DependencyCondition, FailureAction, HealthState, Revision, RevisionOutcome, RevisionStatus, Service,
-        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
+        FailureAction, HealthState, Revision, RevisionOutcome, RevisionStatus, Service, ServiceLifecycle, ServiceMode,
+        ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -217,7 +217,7 @@ impl RevisionCheck<'_> {
 
         let is_complete = outdated.is_empty() && current.len() >= least_tasks(service.spec.mode);
         let mut progress = if is_complete { Progress::Serving } else { Progress::Pending };
-        let must_complete = must_complete(tables, service);
+        let must_complete = tasks::release::must_complete(tables, service);
         let earlier_failure = self.failure_of_replaced_task(service);
 
         for task in current {
@@ -346,13 +346,6 @@ fn may_be_rolled_back(service: &Service) -> bool {
 fn is_on_trial(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
         && tasks::update_config(service).failure_action == FailureAction::Rollback
-}
-
-/// Whether another service waits for this one to complete, as for a migration or a `pre_start` step.
-fn must_complete(tables: &Tables, service: &Service) -> bool {
-    let name = &service.spec.name;
-    let mut dependencies = tables.dependents_of(name).flat_map(|dependent| &dependent.spec.depends_on);
-    dependencies.any(|on| on.service == *name && on.condition == DependencyCondition::ServiceCompletedSuccessfully)
 }
 
 fn least_tasks(mode: ServiceMode) -> usize {

@@ -150,6 +150,13 @@ fn is_migration(dependency: &ServiceDependency) -> bool {
     dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
 }
 
+/// Whether another service waits for this one to complete, as for a migration or a `pre_start` step.
+pub(crate) fn must_complete(tables: &Tables, service: &Service) -> bool {
+    let name = &service.spec.name;
+    let mut dependencies = tables.dependents_of(name).flat_map(|dependent| &dependent.spec.depends_on);
+    dependencies.any(|on| on.service == *name && is_migration(on))
+}
+
 /// Whether a service's old containers stay until the dependencies of the new ones are ready. With Compose, they go first.
 pub(crate) fn outlasts_dependencies(service: &Service) -> bool {
     let guards_migration =

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
 
@@ -238,6 +238,25 @@ pub struct ClusterNetwork {
     /// Set by the allocator, for a network that spans nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allocation: Option<NetworkAllocation>,
+    /// The network whose definition this one has changed. It returns if that release is rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Box<ReplacedNetwork>>,
+}
+
+/// A project's network as it was before a release changed its definition.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReplacedNetwork {
+    pub id: NetworkId,
+    pub spec: NetworkSpec,
+    /// The fixed addresses of the services that were on it, by their names.
+    pub addresses: BTreeMap<String, FixedAddresses>,
+}
+
+/// The addresses that a service asks for on a network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FixedAddresses {
+    pub ipv4: Option<Ipv4Addr>,
+    pub ipv6: Option<Ipv6Addr>,
 }
 
 impl ClusterNetwork {

@@ -427,6 +427,35 @@ fn a_backup_replaces_the_volume_of_a_node_that_was_lost_on_trial() {
 }
 
 #[test]
+fn a_drain_ends_an_update_so_that_the_volume_can_move() {
+    let shop = ShopLab::new(1, 2);
+    let check = "    healthcheck: {test: 'test \"$$RELEASE\" != broken', interval: 200ms, retries: 1000}\n    init:";
+    let file = MIGRATING_YAML.replace("    init:", check).replace("monitor: 20s", "monitor: 10m");
+    shop.up(&file).ok();
+    shop.rows();
+
+    for (release, state, rows) in
+        [("broken", "rollback_", "good\ngood\n"), ("ready", "completed", "good\ngood\nready\nready\n")]
+    {
+        let node = shop.node_of("shop_db");
+        let other = if node == "w1" { "w2" } else { "w1" };
+        shop.m1(&format!("import -c 'ENV RELEASE={release}' root.tar {release}")).ok();
+
+        thread::scope(|scope| {
+            scope.spawn(|| shop.up(&file.replace("image: busybox", &format!("image: {release}"))));
+            shop.wait_for("m1", "compose exec -T db cat /data/rows", release);
+            shop.wait_for("m1", "compose ps", if release == "ready" { "(healthy)" } else { "starting" });
+            shop.m1(&format!("node update --availability drain {node}")).ok();
+        });
+        shop.wait_for("m1", UPDATE_STATE, state);
+
+        assert!(wait_until(|| shop.m1(&format!("volume move shop_data {other}")).code == 0), "{release}");
+        assert!(wait_until(|| shop.rows() == rows), "{release}: {}", shop.rows());
+        shop.m1(&format!("node update --availability active {node}")).ok();
+    }
+}
+
+#[test]
 fn an_update_without_volumes_completes() {
     let shop = machine_with_broken_rebuild_of(&MIGRATING_YAML.replace("['data:/data']", "[]\n    tmpfs: /data"));
     shop.m1("import -c 'ENV VERSION=2' root.tar busybox").ok();

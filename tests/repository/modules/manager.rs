@@ -29,11 +29,15 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("revisions", &["hash", "retry", "sweep", "tasks"]),
         ("image_copies", &["images", "revisions"]),
         ("placement", &["backup_reports", "claims", "marks", "networks", "revisions", "tasks"]),
+        ("rollback", &["hash", "networks", "placement", "revisions", "tasks"]),
         ("routes", &["networks", "protocol_version", "tasks"]),
         ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks", "users"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
-        ("orchestrator", &["claims", "hash", "marks", "networks", "placement", "retry", "routes", "sweep", "tasks"]),
+        (
+            "orchestrator",
+            &["claims", "hash", "marks", "networks", "placement", "retry", "rollback", "routes", "sweep", "tasks"],
+        ),
         ("queue", &["device_use", "images", "jobs", "retry", "sweep", "tasks"]),
         ("scheduler", &["claims", "placement", "retry", "sweep", "tasks"]),
         // Several managers.
@@ -83,6 +87,7 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
                 "progress",
                 "protocol_version",
                 "revisions",
+                "rollback",
                 "routes",
                 "tasks",
                 "users",

@@ -191,7 +191,7 @@ impl<'a> Review<'a> {
         }
     }
 
-    pub(super) fn network(&mut self, spec: &NetworkSpec) {
+    pub(crate) fn network(&mut self, spec: &NetworkSpec) {
         let NetworkSpec {
             internal: _,
             attachable: _,

@@ -20,8 +20,8 @@ use crate::control::{
     watch::{OperationFailure, all_gone, all_restored, all_stopped},
 };
 use crate::placement::checkpoints;
-use crate::routes;
 use crate::tasks::{self, release};
+use crate::{rollback, routes};
 
 /// Returns the project's services with these names, along with the steps that prepare them. Without names, returns all
 /// services except inactive ones.
@@ -320,7 +320,8 @@ fn give_up_unproven_release(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), Store
 
     let why = "it was stopped before its update had finished".to_owned();
     tracing::info!(service = service.spec.name, why, "rolling back");
-    tx.put(tasks::rolled_back(&service, *previous, tx.now(), why))
+    let restored = tasks::rolled_back(&service, *previous, tx.now(), why);
+    rollback::store(tx, restored)
 }
 
 /// Adds the services that these need in order to start.

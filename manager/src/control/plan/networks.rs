@@ -9,20 +9,20 @@ use hoist_proto::{
     config_hash,
     id::NetworkId,
     label::{COMPOSE_VERSION, CONFIG_HASH, JOB, STACK},
-    spec::{
-        ClusterNetwork, NetworkSpec, NodeState, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind, ServiceSpec,
-        Task, TaskState,
-    },
+    spec::{ClusterNetwork, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind, ServiceSpec},
 };
 use hoist_store::{StoreError, Tables, Tx};
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::Ipv4Net;
 
 use super::{ProjectPlanner, exact_image};
 use crate::{
     control::{ControlError, confine::is_under_rules},
-    networks::{is_cluster, overlap, replacement},
-    placement::is_bound_to_nodes,
-    tasks::{is_exclusive, node_name},
+    networks::{
+        given_subnets, is_cluster, overlap,
+        replacement::{self, running_on},
+    },
+    placement::is_out_of_reach,
+    tasks::node_name,
 };
 
 /// Plans the networks; returns the record's id for each key.
@@ -53,6 +53,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
             external,
             removing: false,
             allocation: None,
+            replaced: None,
         };
         let id = match there {
             Some(there) if wanted.external => there.id.clone(),
@@ -96,7 +97,9 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
                 check_subnets_are_free(planner, &spec)?;
                 check_users_are_recreated(planner, &there)?;
                 check_users_are_reachable(planner.tables, &there)?;
-                let network = new(false);
+                let replaced = can_return(planner, &there.spec, &spec)
+                    .then(|| Box::new(replacement::remember(planner.tables, &there)));
+                let network = ClusterNetwork { replaced, ..new(false) };
                 let id = network.id.clone();
                 planner.step(PlanAction::Recreate, ResourceKind::Network, name, None, outdated.unwrap_or_default());
                 planner.planned.writes.remove_networks.push((*there).clone());
@@ -117,6 +120,15 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         ids.insert(wanted.key.clone(), id);
     }
     Ok(ids)
+}
+
+/// Returns whether a failed release may bring a network's earlier definition back.
+fn can_return(planner: &ProjectPlanner<'_>, earlier: &NetworkSpec, new: &NetworkSpec) -> bool {
+    // A network from before the cluster would not connect containers on several nodes.
+    let is_outgrown = earlier.driver.is_empty() && new.driver == OVERLAY_DRIVER;
+
+    // The user's other services keep their new release, which must not get a network that only an admin may define.
+    !is_outgrown && planner.review(|review| review.network(earlier)).is_ok()
 }
 
 /// Refuses a fixed address that no container can get. The node would only notice once the old container is gone.
@@ -155,16 +167,6 @@ fn reserved_for(network: &NetworkSpec, address: Ipv4Addr) -> Option<&'static str
     })
 }
 
-/// Returns the running tasks on a network.
-fn running_on<'a>(tables: &'a Tables, network: &'a ClusterNetwork) -> impl Iterator<Item = &'a Task> {
-    let tasks = tables.tasks().iter().map(AsRef::as_ref);
-    tasks.filter(|task: &&Task| {
-        task.desired == TaskState::Running
-            && task.status.state == TaskState::Running
-            && task.spec.networks.contains(&network.id)
-    })
-}
-
 /// Refuses to replace a network on which containers would stay. The others would be removed and then wait in vain.
 fn check_users_are_recreated(planner: &ProjectPlanner<'_>, network: &ClusterNetwork) -> Result<(), ControlError> {
     let (desired, options) = (planner.desired, planner.options);
@@ -192,21 +194,16 @@ fn check_users_are_recreated(planner: &ProjectPlanner<'_>, network: &ClusterNetw
 /// Refuses to replace a network while one of its containers can be neither recreated nor started elsewhere. It may still
 /// be serving the others, whose new containers could not reach it.
 fn check_users_are_reachable(tables: &Tables, network: &ClusterNetwork) -> Result<(), ControlError> {
-    for task in running_on(tables, network).filter(|task| task.slot != 0) {
-        let Some(node) = task.node.as_ref().and_then(|id| tables.nodes().get(id)) else { continue };
-        let is_away = node.status.state == NodeState::Down || node.status.late;
+    let away = running_on(tables, network).find(|task| is_out_of_reach(tables, task));
+    let Some((task, node)) = away.and_then(|task| Some((task, task.node.as_ref()?))) else { return Ok(()) };
 
-        if is_away && (is_bound_to_nodes(tables, task) || is_exclusive(tables, task)) {
-            return Err(ControlError::Precondition(format!(
-                "network {} must be recreated, but container {} is on node {}, which does not answer: try again when the \
-                 node is back, or once you have restored the container's data on another one",
-                network.spec.name,
-                task.name,
-                node_name(tables, &node.id)
-            )));
-        }
-    }
-    Ok(())
+    Err(ControlError::Precondition(format!(
+        "network {} must be recreated, but container {} is on node {}, which does not answer: try again when the \
+         node is back, or once you have restored the container's data on another one",
+        network.spec.name,
+        task.name,
+        node_name(tables, node)
+    )))
 }
 
 /// Takes along to a network's successor what the plan has not: stopped services, those of other projects, and the definitions
@@ -230,11 +227,9 @@ pub(super) fn carry_over(tx: &mut Tx<'_>, old: &ClusterNetwork) -> Result<(), St
 
 /// Refuses a bridge whose subnet another one in use has, before any container is stopped to be moved there.
 fn check_subnets_are_free(planner: &ProjectPlanner<'_>, spec: &NetworkSpec) -> Result<(), ControlError> {
-    let subnets = |spec: &NetworkSpec| -> Vec<IpNet> {
-        let pools = spec.ipam.pools.iter().filter(|_| matches!(spec.driver.as_str(), "" | "bridge"));
-        let used = pools.filter(|pool| spec.unused_pools().all(|unused| unused != *pool));
-        let given = used.filter_map(|pool| pool.subnet.as_ref()?.parse::<IpNet>().ok());
-        given.filter(|subnet| !subnet.addr().is_unspecified()).collect()
+    let subnets = |spec: &NetworkSpec| match spec.driver.as_str() {
+        "" | "bridge" => given_subnets(spec),
+        _ => Vec::new(),
     };
     // In a cluster, the two bridges may be on different nodes.
     for subnet in subnets(spec).into_iter().filter(|_| planner.tables.nodes().len() < 2) {

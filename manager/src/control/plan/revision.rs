@@ -1,13 +1,16 @@
 //! Plans the return of a project to one of its revisions.
 
 use hoist_convert::{DesiredProject, DesiredService};
-use hoist_proto::spec::{ServiceLifecycle, ServiceSpec, UpOptions};
+use hoist_proto::{
+    id::NetworkId,
+    spec::{ClusterNetwork, PlanAction, PlanStep, ResourceKind, ServiceLifecycle, ServiceSpec, UpOptions},
+};
 use hoist_store::Tables;
 
-use super::{PlanningFacts, PreparedPlan, ProjectPlanner, orphans, service};
-use crate::{control::ControlError, revisions, routes, tasks::missing_record};
+use super::{PlanWrites, PlanningFacts, PreparedPlan, ProjectPlanner, orphans, service};
+use crate::{control::ControlError, revisions, rollback, routes, tasks::missing_record};
 
-/// Plans that the project has exactly these services again. Its networks and volumes stay as they are.
+/// Plans that the project has exactly these services again. Its volumes stay as they are.
 pub(crate) fn plan(
     tables: &Tables,
     project: &str,
@@ -19,6 +22,8 @@ pub(crate) fn plan(
     let options = UpOptions { remove_orphans: true, ..UpOptions::default() };
     let mut planned = PreparedPlan::default();
     planned.plan.project = project.to_owned();
+    restore_networks(tables, project, services, &mut planned);
+
     let held = routes::held::of_project(tables, project);
     for spec in services {
         let there = tables.services().named(&spec.name);
@@ -34,6 +39,7 @@ pub(crate) fn plan(
             let service = revisions::key(&spec);
             return Err(ControlError::Refused(format!("service {service} needs {missing}, which no longer exists")));
         }
+        move_to_restored_networks(&mut spec, &planned.writes);
         spec.wake();
         service::keep_autoscaled_count(tables, &mut spec);
         // Two services may have different images of the same name.
@@ -58,7 +64,57 @@ pub(crate) fn plan(
 
     let mut planner = ProjectPlanner { tables, desired: &desired, options: &options, known: facts, planned };
     orphans(&mut planner);
+    planner
+        .review(|review| planner.planned.writes.networks.iter().for_each(|network| review.network(&network.spec)))?;
     planner.finish()
+}
+
+/// Brings back the networks of these services that have been replaced by ones on which no revision has worked.
+///
+/// Any other network keeps its settings. They may have been meant to last, such as `internal`.
+fn restore_networks(tables: &Tables, project: &str, services: &[ServiceSpec], planned: &mut PreparedPlan) {
+    let uses = |specs: &[ServiceSpec], id: &NetworkId| specs.iter().any(|spec| spec.task.networks.contains(id));
+    let history = tables.revisions_of(project);
+
+    for network in tables.networks().iter().filter(|network| network.project.as_deref() == Some(project)) {
+        let Some(replaced) = network.replaced.as_ref().filter(|replaced| uses(services, &replaced.id)) else {
+            continue;
+        };
+        let name = &network.spec.name;
+
+        let has_worked = history.iter().any(|revision| revision.is_good() && uses(&revision.services, &network.id));
+        let obstacle = match has_worked {
+            true => Some("a revision has worked with them".to_owned()),
+            false => rollback::why_network_stays(tables, network, replaced),
+        };
+        if let Some(why) = obstacle {
+            planned.plan.warnings.push(format!(
+                "network {name} keeps its present settings, because {why}; to change them, edit the file and run \"hoist up\""
+            ));
+            continue;
+        }
+
+        planned.plan.steps.push(PlanStep {
+            action: PlanAction::Recreate,
+            resource: ResourceKind::Network,
+            name: name.clone(),
+            service: None,
+            cause: "no revision has worked with its present settings".to_owned(),
+        });
+        planned.writes.remove_networks.push(ClusterNetwork::clone(network));
+        planned.writes.networks.push(rollback::restored_network(network, replaced));
+    }
+}
+
+fn move_to_restored_networks(spec: &mut ServiceSpec, writes: &PlanWrites) {
+    for (present, restored) in writes.remove_networks.iter().zip(&writes.networks) {
+        for id in spec.task.networks.iter_mut().filter(|id| **id == present.id) {
+            id.clone_from(&restored.id);
+        }
+        if let Some(replaced) = &present.replaced {
+            rollback::restore_addresses(spec, replaced);
+        }
+    }
 }
 
 /// Refers to the networks that now have the names of the definition's, which may have been created again since.

@@ -51,13 +51,19 @@ impl OwnReleases {
 
     /// Fails if another request has changed one of these services.
     pub(super) fn check(&self, tables: &Tables) -> Result<(), OperationFailure> {
+        // A rollback may change the other services, too. The request reports it as its failure.
+        let mut own = self.0.keys().filter_map(|id| tables.services().get(id));
+        if own.any(|service| release::is_rolled_back(service)) {
+            return Ok(());
+        }
+
         for (id, hash) in &self.0 {
             let Some(service) = tables.services().get(id).filter(|service| service.spec_hash != *hash) else {
                 continue;
             };
             let is_paused = service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackPaused);
 
-            if !release::is_rolled_back(service) && !is_paused {
+            if !is_paused {
                 return Err(OperationFailure(format!(
                     "this release of service {:?} was replaced by another before it had finished; see \"hoist compose history\"",
                     tasks::short_name(service)
