@@ -31,6 +31,7 @@ fn a_failed_release_is_rolled_back_together_with_the_network_that_it_has_changed
 
     let failed = shop.up(&release("exit 1", "two"));
     assert!(failed.code != 0 && failed.stderr.contains("was rolled back"), "{failed:#?}");
+    assert!(failed.stderr.contains("network shop_default was rolled back"), "{failed:#?}");
     assert!(!failed.stderr.contains("is in use by"), "{failed:#?}");
     shop.wait_for("m1", READ_ROWS, "row");
     assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "one");

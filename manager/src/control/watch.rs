@@ -21,7 +21,7 @@ use hoist_proto::{
         TaskState,
     },
 };
-use hoist_store::{CommitWatch, RecordIndex, Store, Tables, WatchWakeup};
+use hoist_store::{CommitWatch, RecordIndex, Store, Tables, Tx, WatchWakeup};
 use tokio::{
     sync::{broadcast, mpsc},
     time::Instant,
@@ -38,7 +38,7 @@ pub(crate) use outcome::{
 };
 use removals::RemovalOutcome;
 pub(crate) use removals::RemovalReports;
-use verdict::OwnReleases;
+use verdict::{ChangedNetworks, OwnReleases};
 
 /// Each check reads all services of a request. The delay before the next check is this multiple of the check's
 /// duration, so that watching a large project costs little compared with starting it.
@@ -63,6 +63,7 @@ pub(crate) struct ProgressWatcher {
     pub(crate) began: Timestamp,
     order: StartOrder,
     releases: OwnReleases,
+    changed_networks: ChangedNetworks,
     /// When the latest task of each container was created, even if that task is gone.
     latest: HashMap<(Option<NodeId>, String), Timestamp>,
     told: BTreeMap<TaskId, (ReportedTaskState, Arc<Task>)>,
@@ -95,6 +96,7 @@ impl ProgressWatcher {
             began: store.clock().now(),
             order: StartOrder::default(),
             releases: OwnReleases::default(),
+            changed_networks: ChangedNetworks::default(),
             latest: HashMap::new(),
             told: BTreeMap::new(),
             removals: RemovalReports::default(),
@@ -114,6 +116,11 @@ impl ProgressWatcher {
         self.releases = OwnReleases::of(tables, self.services.iter());
         let tasks = self.services.iter().flat_map(|service| tables.tasks_of(service));
         self.told = tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect();
+    }
+
+    /// Records which networks the request has replaced. Call it in the request's transaction.
+    pub(crate) fn record_changed_networks(&mut self, tx: &Tx<'_>, project: &str) {
+        self.changed_networks = ChangedNetworks::of(tx, project);
     }
 
     /// Reports changes of the project's networks and volumes as well. Call it in the request's transaction.

@@ -147,6 +147,7 @@ impl ControlApi {
                 revisions::record(tx, baseline, &source)?;
                 watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
                 watcher.watch_resources(tx, name);
+                watcher.record_changed_networks(tx, name);
                 Ok::<_, ControlError>((planned, old_notices))
             })
             .await?;

@@ -1,13 +1,13 @@
 //! What has become of a request's release: it was accepted, rolled back, or replaced by another request's.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
-    spec::{ProjectEvent, Service, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateState},
+    spec::{ClusterNetwork, ProjectEvent, Service, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateState},
 };
-use hoist_store::Tables;
+use hoist_store::{RecordIndex, Tables, Tx};
 
 use super::{OperationFailure, OperationProgress, ProgressWatcher, labelled_event, outcome::is_routed_release};
 use crate::placement::checkpoints::{self, TrialWithoutReplicas};
@@ -71,6 +71,34 @@ impl OwnReleases {
             }
         }
         Ok(())
+    }
+}
+
+/// The networks whose definitions a request has changed.
+#[derive(Default)]
+pub(super) struct ChangedNetworks(Vec<Arc<ClusterNetwork>>);
+
+impl ChangedNetworks {
+    pub(super) fn of(tx: &Tx<'_>, project: &str) -> Self {
+        let own = tx.networks().by(RecordIndex::Project, project);
+        Self(own.filter(|network| network.replaced.is_some() && network.meta.created == tx.now()).cloned().collect())
+    }
+
+    /// Says which settings they have now. A user may count on a new one, such as encryption.
+    fn after_rollback(&self, tables: &Tables, services: &[ServiceId]) -> Vec<String> {
+        let mut all = services.iter().filter_map(|id| tables.services().get(id));
+        if !all.any(|service| release::is_rolled_back(service)) {
+            return Vec::new();
+        }
+
+        let describe = |network: &Arc<ClusterNetwork>| match tables.networks().get(&network.id) {
+            None => format!("network {} was rolled back to its earlier settings", network.spec.name),
+            Some(_) => format!(
+                "network {} keeps its new settings; see \"hoist compose rollback --dry-run\"",
+                network.spec.name
+            ),
+        };
+        self.0.iter().map(describe).collect()
     }
 }
 
@@ -181,6 +209,10 @@ impl ProgressWatcher {
         if self.store.view(|tables| self.releases.is_partly_rolled_back(tables)) {
             let message =
                 "other services have the new release; \"hoist compose rollback\" takes them back too".to_owned();
+            self.send(ProjectEvent::Warning { message }).await;
+        }
+
+        for message in self.store.view(|tables| self.changed_networks.after_rollback(tables, services)) {
             self.send(ProjectEvent::Warning { message }).await;
         }
 
