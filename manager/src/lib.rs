@@ -59,6 +59,7 @@ mod users;
 pub use backup::ClusterBackup;
 pub use error::ManagerError;
 pub use hoist_raft::RaftLeaderStatus as RaftStatus;
+pub use jobs::replicas::why_queue_refuses;
 pub use leader::{LEADER_ADDRESS_KEY, LEADER_NODE_KEY, Leadership};
 pub use manager::{ClusterMembership, Manager, ManagerConfig};
 pub use members::register_raft_member;

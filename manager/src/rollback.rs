@@ -229,6 +229,8 @@ fn redefine(tx: &mut Tx<'_>, before: &Service, mut changed: Service) -> Result<(
     let is_restored = release::is_rolled_back(before);
 
     let hash = changed.spec_hash.clone();
-    replacement::store_keeping(tx, changed, |task| !is_restored && stays_ended(task))?;
+    replacement::store_keeping(tx, changed, |task| {
+        !is_restored && task.desired <= TaskState::Running && stays_ended(task)
+    })?;
     rebind_companions(tx, before, &hash)
 }

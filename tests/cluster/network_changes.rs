@@ -1,5 +1,7 @@
 //! Releases that change a project's network, together with failures and with other projects.
 
+use std::thread;
+
 use crate::support::{lab::TestLab, shop::ShopLab};
 
 /// `STEP` stands for the migration, and `LABEL` for a setting of the network.
@@ -102,6 +104,7 @@ fn a_database_stays_reachable_if_the_release_that_has_renamed_their_network_is_r
     let renamed = |step: &str| release(step, "one").replace("{default: {", "{default: {name: back, ");
     let failed = shop.up(&renamed("exit 1"));
     assert!(failed.stderr.contains("was rolled back") && !failed.stderr.contains("no longer reach"), "{failed:#?}");
+    assert!(shop.m1("inspect shop-db-1 -f {{.NetworkSettings.Networks}}").ok().contains("shop_default"));
     shop.wait_for("m1", READ_ROWS, "row");
 
     shop.up(&renamed("exit 0")).ok();
@@ -155,17 +158,43 @@ fn a_manual_rollback_restores_a_network_unless_a_revision_has_worked_with_it() {
 }
 
 #[test]
-fn a_container_that_shares_the_network_of_a_rolled_back_service_follows_it() {
+fn containers_that_share_the_network_of_a_service_follow_it_through_rollbacks() {
     let shop = single_machine();
-    let with_sidecar = |step: &str, label: &str| {
-        let sidecar = "services:\n  backup: {<<: *common, command: sleep 1000, network_mode: 'service:db'}";
-        release(step, label).replace("services:", sidecar)
+    let with_sidecars = |step: &str, label: &str| {
+        let sidecars = "services:
+  backup: {<<: *common, command: sleep 1000, network_mode: 'service:db'}
+  agent: {<<: *common, command: sleep 1000, network_mode: 'service:web'}";
+        release(step, label).replace("services:", sidecars)
     };
-    shop.up(&with_sidecar("exit 0", "one")).ok();
+    let assert_connected = || {
+        shop.wait_for("m1", "compose exec -T backup timeout 2 wget -qO- 127.0.0.1/rows", "row");
+        shop.wait_for("m1", "compose exec -T agent timeout 2 wget -qO- db/rows", "row");
+    };
+    shop.up(&with_sidecars("exit 0", "one")).ok();
+    shop.up(&with_sidecars("exit 0", "one").replace("-h /etc", "-h /bin")).ok();
 
-    assert_ne!(shop.up(&with_sidecar("exit 1", "two")).code, 0);
+    assert_ne!(shop.up(&with_sidecars("exit 1", "two")).code, 0);
+    assert_connected();
+
+    shop.m1("compose rollback 1").ok();
+    assert_connected();
+}
+
+#[test]
+fn a_container_that_stands_by_for_an_unfinished_release_leaves_a_network_that_is_replaced() {
+    let shop = single_machine();
+    shop.up(&release("exit 0", "one")).ok();
+    let never_ready = release("exit 0", "one")
+        .replace("{default: {", "{default: {name: back, ")
+        .replace("httpd -f -h /etc", "sleep 1000");
+
+    thread::scope(|scope| {
+        scope.spawn(|| shop.up(&never_ready));
+        shop.wait_for("m1", "compose ps web", "starting");
+
+        shop.up(&release("exit 0", "two")).ok();
+    });
     shop.wait_for("m1", READ_ROWS, "row");
-    shop.wait_for("m1", "compose exec -T backup timeout 2 wget -qO- 127.0.0.1/rows", "row");
 }
 
 #[test]

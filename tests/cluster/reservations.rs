@@ -159,6 +159,33 @@ fn queued_replica_among_jobs(workers: usize) -> ShopLab {
 }
 
 #[test]
+fn changes_that_cost_a_queued_replica_its_turn_are_announced() {
+    let shop = ShopLab::with_gpus(2);
+    let set_partition = |name: &str| {
+        shop.write("rules.yaml", &format!("partitions: [{{name: main}}, {{name: {name}}}]"));
+        shop.m1("queue rules rules.yaml")
+    };
+    let file = "services: {model: {image: busybox, init: true, command: sleep 900, gpus: [{count: 1}], x-hoist-queue: {partition: serve}}}";
+    set_partition("serve").ok();
+    shop.up(file).ok();
+    shop.m1("up -d --wait").ok();
+
+    for (old, new, loses_turn) in [("count: 1", "count: 2", true), ("sleep 900", "sleep 901", false)] {
+        shop.write("compose.yaml", &file.replace(old, new));
+        let plan = shop.m1("up -d --dry-run");
+        assert_eq!(format!("{}{}", plan.stdout, plan.stderr).contains("waits for a new turn"), loses_turn, "{plan:#?}");
+    }
+
+    let renamed = set_partition("infer");
+    assert!(
+        renamed.code == 0 && renamed.stderr.contains("service shop_model cannot start new replicas"),
+        "{renamed:#?}"
+    );
+    assert!(shop.m1("system check").stdout.contains("no such partition"));
+    assert_eq!(set_partition("serve").stderr, "");
+}
+
+#[test]
 fn a_queued_replica_keeps_its_gpu_while_its_data_is_copied() {
     let shop = queued_replica_among_jobs(0);
     let jobs = running_jobs(&shop);

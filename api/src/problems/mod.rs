@@ -147,7 +147,7 @@ pub fn project_of(tables: &Tables, kind: &str, object: &str) -> Option<String> {
     let of_volume = || tables.volumes().named(object)?.project.clone();
 
     match kind {
-        "service" | "bridge" | "follow" | "update" | "route" | "drill" => of_service(object),
+        "service" | "bridge" | "queue" | "follow" | "update" | "route" | "drill" => of_service(object),
         // Data without a name of its own is called `SERVICE:PATH`.
         "backup" => of_volume().or_else(|| of_service(object.split_once(':')?.0)),
         _ => None,

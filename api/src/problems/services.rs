@@ -66,6 +66,20 @@ pub(super) fn find(tables: &Tables, now: Timestamp, findings: &mut Findings) {
                 .notify_after(WAITING_DELAY_SECONDS);
         }
 
+        if let Some(why) = hoist_manager::why_queue_refuses(tables, &service.spec, now) {
+            findings
+                .add(
+                    format!("queue/{name}"),
+                    Topic::Failed,
+                    &subject,
+                    "cannot start new replicas under the queue's rules",
+                )
+                .because(format!("{why}; change its x-hoist-queue, or the rules"))
+                .in_project(project)
+                .warning()
+                .notify_after(WAITING_DELAY_SECONDS);
+        }
+
         let follow_error = tables.automation().and_then(|automation| automation.follow_errors.get(&service.id));
         if let Some(error) = follow_error.filter(|_| service.spec.follow.is_some()) {
             let image = &service.spec.task.container.image;

@@ -385,6 +385,7 @@ fn shown_like(tables: &Tables, job: &Job, last: &mut Option<(Arc<JobSpec>, Arc<J
             Some(JobPhase::Prolog) => Some("starting: the prolog is running"),
             Some(JobPhase::Waiting(_)) => Some("starting: its nodes are being checked"),
             Some(JobPhase::Epilog) => Some("ending: the epilog is running"),
+            _ if task.desired > TaskState::Running => None,
             _ => (task.status.state < TaskState::Ready).then_some("starting: nodes without its image are fetching it"),
         });
         let is_on_loan = job.status.standing == hoist_queue::JobStanding::OnLoan;

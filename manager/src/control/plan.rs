@@ -330,6 +330,7 @@ impl PreparedPlan {
         for service in &self.writes.services {
             placement::check_change(tables, service).map_err(ControlError::Precondition)?;
             self.plan.warnings.extend(data_notices::of_change(tables, service));
+            self.plan.warnings.extend(replicas::lost_turn(tables, &service.spec));
             self.plan.warnings.extend(hidden_routes::check(tables, &self.writes.networks, &service.spec)?);
         }
         Ok(())

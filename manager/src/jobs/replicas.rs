@@ -37,7 +37,10 @@ pub(crate) fn check_service(
     service: &ServiceSpec,
     before: Option<&ServiceSpec>,
 ) -> Result<(), JobRequestError> {
-    let Some(settings) = &service.task.queue else { return Ok(()) };
+    if service.task.queue.is_none() {
+        return Ok(());
+    }
+
     let refuse = |why: &str| JobRequestError::invalid(format!("service {}: x-hoist-queue: {why}", service.name));
     protocol_version::require(tx, Protocol::SESSIONS, "a service with x-hoist-queue")
         .map_err(JobRequestError::Precondition)?;
@@ -55,17 +58,57 @@ pub(crate) fn check_service(
         return Err(refuse(&why));
     }
 
-    if let Some(rules) = tx.queue().map(|queue| &queue.spec) {
+    let mut view = check_rules(tx, &service.task, &user, &mut spec, tx.now()).map_err(|why| refuse(&why))?;
+    view.why_unsatisfiable(tx, &spec, &user).map_or(Ok(()), |never| Err(refuse(&never.reason)))
+}
+
+/// Checks a replica's project, partition and limits against the queue's rules.
+fn check_rules(
+    tables: &Tables,
+    task: &TaskSpec,
+    user: &str,
+    spec: &mut JobSpec,
+    now: Timestamp,
+) -> Result<QueuePassView, String> {
+    if let Some(rules) = tables.queue().map(|queue| &queue.spec) {
         let is_known = spec.project.as_ref().is_none_or(|project| rules.projects.contains_key(project));
         // Root may charge any project that exists.
-        if settings.user.is_some() || !is_known {
-            site::choose_project(tx, &mut spec, &user).map_err(|error| refuse(&error.to_string()))?;
+        if task.queue.as_ref().is_some_and(|settings| settings.user.is_some()) || !is_known {
+            site::choose_project(tables, spec, user).map_err(|error| error.to_string())?;
         }
     }
-    let mut view = QueuePassView::for_request(tx, tx.now(), &spec);
-    let partition = view.partition(spec.partition.as_deref()).map_err(|why| refuse(&why))?;
-    check::admit(tx, &view.specs[partition], &spec, &user).map_err(|error| refuse(&error.to_string()))?;
-    view.why_unsatisfiable(tx, &spec, &user).map_or(Ok(()), |never| Err(refuse(&never.reason)))
+
+    let view = QueuePassView::for_request(tables, now, spec);
+    let partition = view.partition(spec.partition.as_deref())?;
+    check::admit(tables, &view.specs[partition], spec, user).map_err(|error| error.to_string())?;
+    Ok(view)
+}
+
+/// Returns why the queue's present rules would not let a service start a replica. One that runs or sleeps shows no sign of that.
+pub fn why_queue_refuses(tables: &Tables, service: &ServiceSpec, now: Timestamp) -> Option<String> {
+    service.task.queue.as_ref()?;
+
+    let (user, mut spec) = request(tables, &service.task);
+    check::devices(&mut spec).ok()?;
+    check_rules(tables, &service.task, &user, &mut spec, now).err()
+}
+
+/// Warns of a change for which a running replica has to give up its turn.
+pub(crate) fn lost_turn(tables: &Tables, service: &ServiceSpec) -> Option<String> {
+    let before = tables.services().named(&service.name).filter(|before| before.spec.task.queue.is_some())?;
+    let is_running = |task: &Task| task.desired == TaskState::Running && task.status.state == TaskState::Running;
+    let (user, spec) = request(tables, &service.task);
+
+    let loses_turn = service.task.queue.is_some()
+        && tables.tasks_of(&before.id).any(|task| is_running(task))
+        && !is_same_request(&request(tables, &before.spec.task), &user, &spec);
+    loses_turn.then(|| {
+        format!(
+            "service {} asks the queue for something else, so each replica stops and waits for a new turn; after a rollback, \
+             it has to wait too",
+            service.name
+        )
+    })
 }
 
 /// Returns the user who is charged for a task, and its request to the queue.

@@ -128,6 +128,26 @@ pub(super) fn is_too_early(context: &mut ReconcileContext<'_>, service: &Service
     first.is_some() || release::awaits_dependencies(tables, service)
 }
 
+/// Stops the tasks that only stand by for an unfinished update, if they keep a network from being recreated. Nothing else
+/// would stop them before a successor serves. Returns whether there were any.
+pub(super) fn leave_replaced_network(
+    context: &mut ReconcileContext<'_>,
+    service: &Service,
+    slot: &ServiceSlot,
+) -> bool {
+    let tables = context.tables;
+    if slot.live(tables, service).count() < 2 {
+        return false;
+    }
+
+    let mut has_stopped_any = false;
+    for task in slot.live(tables, service).filter(|task| release::is_on_replaced_network(tables, task)) {
+        context.decision.set_desired_state(task, replaced(service, task), "its network is recreated");
+        has_stopped_any = true;
+    }
+    has_stopped_any
+}
+
 /// Begins to replace a task of an older definition.
 pub(super) fn begin(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
     let cause = "the definition changed";

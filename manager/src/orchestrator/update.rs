@@ -49,6 +49,10 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     let shrinks_later = slots.iter().any(|slot| !slot.wanted) && context.replaces_later(service);
 
     for slot in &slots {
+        if handover::leave_replaced_network(context, service, slot) {
+            busy += 1;
+            continue;
+        }
         if !slot.wanted {
             if probation == Probation::Pending && handover::stands_by(tables, service, slot, has_wanted_slot) {
                 monitored = true;

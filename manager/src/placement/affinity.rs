@@ -7,8 +7,7 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     label,
     spec::{
-        ClaimScope, ContainerSpec, NamespaceMode, NetworkMode, NodeState, Service, ServiceLifecycle, ServiceMode, Task,
-        TaskState, WrittenData,
+        ClaimScope, ContainerSpec, NodeState, Service, ServiceLifecycle, ServiceMode, Task, TaskState, WrittenData,
     },
 };
 use hoist_scheduler::{TaskRequirements, fits};
@@ -22,7 +21,7 @@ use super::{
 };
 use crate::{
     claims,
-    tasks::{container_name, is_exclusive, is_lost, new_task, node_name},
+    tasks::{container_name, is_exclusive, is_lost, new_task, node_name, release::companion_names},
 };
 
 /// The nodes on which a task must or should run.
@@ -306,21 +305,6 @@ pub(super) fn unmanaged_companions<'a>(tables: &'a Tables, service: &'a Service)
     let project = service.spec.compose.as_ref().map(|origin| origin.project.as_str());
 
     companion_names(container).filter(move |name| companions(tables, project, container).all(|(own, _)| own != *name))
-}
-
-fn companion_names(container: &ContainerSpec) -> impl Iterator<Item = &str> {
-    let namespaces = &container.namespaces;
-    let shared = [&namespaces.pid, &namespaces.ipc, &namespaces.uts].into_iter().filter_map(|mode| match mode {
-        NamespaceMode::Container(name) => Some(name.as_str()),
-        _ => None,
-    });
-    let network = match &container.network_mode {
-        NetworkMode::Container(name) => Some(name.as_str()),
-        _ => None,
-    };
-    let named = container.volumes_from.iter().chain(&container.links);
-    let named = named.map(|text| text.split(':').next().unwrap_or(text));
-    shared.chain(network).chain(named)
 }
 
 /// Returns the node of a service's first container, once that has been created.

@@ -5,8 +5,8 @@ use std::{collections::HashSet, time::Duration};
 
 use hoist_convert::pre_start;
 use hoist_proto::spec::{
-    ClaimScope, DependencyCondition, ExclusiveTasks, FailureAction, HealthState, NetworkMode, Service,
-    ServiceDependency, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateConfig, UpdateState,
+    ClaimScope, ContainerSpec, DependencyCondition, ExclusiveTasks, FailureAction, HealthState, NamespaceMode,
+    NetworkMode, Service, ServiceDependency, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateConfig, UpdateState,
 };
 use hoist_store::{RecordIndex, Tables};
 
@@ -95,12 +95,33 @@ pub(crate) fn is_abandoned(task: &Task) -> bool {
 
 /// Whether other services join or link to this one's first container, which must then always have the slot's name.
 pub(crate) fn is_named_by_others(tables: &Tables, service: &Service) -> bool {
-    let link = format!("{}:", container_name(service, 1));
+    let name = container_name(service, 1);
+    let link = format!("{name}:");
+
     tables.dependents_of(&service.spec.name).any(|other| {
         let container = &other.spec.task.container;
-        let mut links = container.networks.iter().flat_map(|network| &network.links).chain(&container.links);
-        other.spec.task.bound_to.contains(&service.spec_hash) || links.any(|text| text.starts_with(&link))
+        let mut links = container.networks.iter().flat_map(|network| &network.links);
+
+        other.spec.task.bound_to.contains(&service.spec_hash)
+            || companion_names(container).any(|companion| companion == name)
+            || links.any(|text| text.starts_with(&link))
     })
+}
+
+/// Returns the containers that a container links or shares namespaces or mounts with.
+pub(crate) fn companion_names(container: &ContainerSpec) -> impl Iterator<Item = &str> {
+    let namespaces = &container.namespaces;
+    let shared = [&namespaces.pid, &namespaces.ipc, &namespaces.uts].into_iter().filter_map(|mode| match mode {
+        NamespaceMode::Container(name) => Some(name.as_str()),
+        _ => None,
+    });
+    let network = match &container.network_mode {
+        NetworkMode::Container(name) => Some(name.as_str()),
+        _ => None,
+    };
+    let named = container.volumes_from.iter().chain(&container.links);
+    let named = named.map(|text| text.split(':').next().unwrap_or(text));
+    shared.chain(network).chain(named)
 }
 
 /// Whether a task holds a network that is being recreated. No container can start on the new one before it has stopped.

@@ -456,6 +456,26 @@ fn a_drain_ends_an_update_so_that_the_volume_can_move() {
 }
 
 #[test]
+fn up_says_that_a_rolled_back_service_cannot_start_on_its_drained_node() {
+    let shop = ShopLab::new(1, 1);
+    let file = MIGRATING_YAML
+        .replace("exec sleep 1000", "test -n \"$$RELEASE\" && sleep 1000; exec httpd -f")
+        .replace("    init:", "    x-hoist-route: db.localhost:80\n    init:");
+    shop.m1("import -c 'ENV RELEASE=broken' root.tar broken").ok();
+    shop.up(&file).ok();
+    shop.rows();
+
+    let failed = thread::scope(|scope| {
+        let up = scope.spawn(|| shop.up(&file.replace("image: busybox", "image: broken")));
+        shop.wait_for("m1", "compose exec -T db cat /data/rows", "broken");
+        shop.m1("node update --availability drain w1").ok();
+        up.join().unwrap()
+    });
+    assert!(failed.stderr.contains("was rolled back") && failed.stderr.contains("cannot start: "), "{failed:#?}");
+    assert!(!failed.stderr.contains("still being rolled back"), "{failed:#?}");
+}
+
+#[test]
 fn an_update_without_volumes_completes() {
     let shop = machine_with_broken_rebuild_of(&MIGRATING_YAML.replace("['data:/data']", "[]\n    tmpfs: /data"));
     shop.m1("import -c 'ENV VERSION=2' root.tar busybox").ok();

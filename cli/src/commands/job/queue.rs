@@ -1,5 +1,8 @@
 //! `hoist queue`
 
+use std::time::Duration;
+
+use hoist_docker::dto::problem::ProblemReport;
 use hoist_proto::{
     clock::Timestamp,
     spec::{Job, JobState, QueueSpec},
@@ -13,6 +16,8 @@ use crate::{
     failure::Failure,
     format::{ListLayout, ListRow},
 };
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const QUEUE_TABLE: ListLayout<'_> = ListLayout {
     headings: JOB_HEADINGS,
@@ -37,9 +42,21 @@ pub async fn queue(cx: &Context, args: QueueArgs) -> CommandResult {
             if rules.unprivileged && rules.max_priority.is_none() && rules.partitions.iter().any(|one| one.preempt) {
                 cx.printer.warn("with preempt and without max_priority, every user can stop the jobs of others; set max_priority: 0");
             }
+
+            warn_of_refused_services(cx).await;
             Ok(Exit::OK)
         }
         None => list(cx, args.format.format.as_deref()).await,
+    }
+}
+
+/// The rules are in force by now, so a report that is late or not allowed for this user is no failure.
+async fn warn_of_refused_services(cx: &Context) {
+    let report = cx.client.get("/hoist/v1/problems").read::<ProblemReport>();
+    let Ok(Ok(report)) = tokio::time::timeout(REPORT_TIMEOUT, report).await else { return };
+
+    for problem in report.problems.iter().filter(|problem| problem.kind() == "queue") {
+        cx.printer.warn(problem.to_string());
     }
 }
 

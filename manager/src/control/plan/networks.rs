@@ -239,9 +239,14 @@ fn check_subnets_are_free(planner: &ProjectPlanner<'_>, spec: &NetworkSpec) -> R
                 && running_on(planner.tables, other).next().is_some()
         });
         if let Some(other) = in_the_way {
+            let remedy = match other.project.as_ref() == Some(&planner.desired.project) {
+                true => {
+                    "a renamed network needs another subnet, because the old one stays until its containers have left"
+                }
+                false => "choose another, or run \"hoist down\" in that network's project first",
+            };
             return Err(ControlError::Conflict(format!(
-                "network {}: subnet {subnet} overlaps that of network {}; choose another, or run \"hoist down\" in \
-                 that network's project first",
+                "network {}: subnet {subnet} overlaps that of network {}; {remedy}",
                 spec.name, other.spec.name
             )));
         }

@@ -5,11 +5,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
-    spec::{ClusterNetwork, ProjectEvent, Service, ServiceLifecycle, ServiceSpec, Task, TaskState, UpdateState},
+    spec::{
+        Availability, ClusterNetwork, ProjectEvent, Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task,
+        TaskState, UpdateState,
+    },
 };
 use hoist_store::{RecordIndex, Tables, Tx};
 
 use super::{OperationFailure, OperationProgress, ProgressWatcher, labelled_event, outcome::is_routed_release};
+use crate::claims;
 use crate::placement::checkpoints::{self, TrialWithoutReplicas};
 use crate::tasks::{
     self,
@@ -47,6 +51,14 @@ impl OwnReleases {
         let all = self.0.keys().filter_map(|id| tables.services().get(id));
         let (undone, others): (Vec<_>, Vec<_>) = all.partition(|service| release::is_rolled_back(service));
         !undone.is_empty() && others.iter().any(|service| !service.spec.mode.is_job())
+    }
+
+    /// Returns the services that keep their release, but that the rollback of another has moved to other networks.
+    fn restarted_by_rollback(&self, tables: &Tables) -> Vec<ServiceId> {
+        let changed = self.0.iter().filter(|(id, hash)| {
+            tables.services().get(id).is_some_and(|now| now.spec_hash != **hash && !release::is_rolled_back(now))
+        });
+        changed.map(|(id, _)| id.clone()).collect()
     }
 
     /// Fails if another request has changed one of these services.
@@ -147,16 +159,55 @@ fn paused(service: &Service, since: Timestamp) -> Option<String> {
         .then(|| format!("the update of service {:?} is paused: {}", tasks::short_name(service), update.message))
 }
 
-fn all_restored(tables: &Tables, services: &[ServiceId]) -> OperationProgress {
+fn all_restored(tables: &Tables, services: &[ServiceId], restarted: &[ServiceId]) -> OperationProgress {
     let returning = services.iter().filter_map(|id| tables.services().get(id)).find(|service| {
         release::is_routed(service)
             && service.spec.lifecycle == ServiceLifecycle::Running
             && service.update.as_ref().is_some_and(|update| update.state == UpdateState::RollbackStarted)
+            && waits_for_closed_node(tables, service).is_none()
     });
+    if let Some(service) = returning {
+        return OperationProgress::Pending(format!(
+            "service {:?} is still being rolled back",
+            tasks::short_name(service)
+        ));
+    }
 
-    returning.map_or(OperationProgress::Done, |service| {
-        OperationProgress::Pending(format!("service {:?} is still being rolled back", tasks::short_name(service)))
+    let starting = restarted.iter().filter_map(|id| tables.services().get(id)).find(|one| is_restarting(tables, one));
+    starting.map_or(OperationProgress::Done, |service| {
+        OperationProgress::Pending(format!("service {:?} is still being restarted", tasks::short_name(service)))
     })
+}
+
+/// Says why a rolled-back service stays down, if its data is on a node that an admin has drained or paused.
+fn waits_for_closed_node(tables: &Tables, service: &Service) -> Option<String> {
+    let is_closed = |task: &Task| {
+        let node = claims::of_task(tables, task).and_then(|record| tables.nodes().get(&record.node));
+        node.is_some_and(|node| node.spec.availability != Availability::Active)
+    };
+    let mut current = tables.tasks_of(&service.id).filter(|task| task.spec_hash == service.spec_hash);
+    let waiting = current.find(|task| {
+        task.desired <= TaskState::Running && task.status.state < TaskState::Assigned && is_closed(task)
+    })?;
+
+    let is_due = release::is_rolled_back(service) && checkpoints::why_held(tables, &service.id).is_none();
+    let why = waiting.status.error.as_ref().filter(|_| is_due)?;
+    Some(format!("container {} cannot start: {why}", waiting.name))
+}
+
+/// Whether a service's containers are being replaced, and nothing keeps the new ones from starting.
+fn is_restarting(tables: &Tables, service: &Service) -> bool {
+    let all = || tables.tasks_of(&service.id).filter(|task| !tasks::is_unreachable(tables, task));
+    let is_on_its_way = |task: &Task| match task.status.state {
+        state if state.is_final() => false,
+        _ if task.spec_hash != service.spec_hash => true,
+        TaskState::Running => task.status.is_awaiting_healthcheck(),
+        _ => task.desired == TaskState::Running && task.status.error.is_none() && !tasks::is_queued(task),
+    };
+    let lacks_tasks = matches!(service.spec.mode, ServiceMode::Replicated { replicas: 1.. })
+        && all().all(|task| task.spec_hash != service.spec_hash);
+
+    service.spec.lifecycle == ServiceLifecycle::Running && (lacks_tasks || all().any(|task| is_on_its_way(task)))
 }
 
 /// Returns the task whose failure has caused a rollback: one of the service's own, or else of a dependency.
@@ -180,6 +231,7 @@ fn lost_dependency(tables: &Tables, services: &[ServiceId]) -> Option<String> {
         let mut needed = service.spec.depends_on.iter().filter_map(|on| tables.services().named(&on.service));
         let lost = needed.find(|other| {
             !other.spec.mode.is_job()
+                && !release::must_complete(tables, other)
                 && !is_connected(&other.spec)
                 && other.previous.as_deref().is_some_and(is_connected)
         })?;
@@ -203,8 +255,15 @@ impl ProgressWatcher {
         let cause = self
             .store
             .view(|tables| cause_of_rollback(tables, services, since).or_else(|| self.releases.given_up_task(tables)));
+        let restarted = self.store.view(|tables| self.releases.restarted_by_rollback(tables));
         // Whatever ends this wait, the first failure is the one to report.
-        let _ = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services)).await;
+        let _ = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services, &restarted)).await;
+
+        let stranded =
+            |tables: &Tables| services.iter().find_map(|id| waits_for_closed_node(tables, tables.services().get(id)?));
+        if let Some(message) = self.store.view(stranded) {
+            self.send(ProjectEvent::Warning { message }).await;
+        }
 
         if self.store.view(|tables| self.releases.is_partly_rolled_back(tables)) {
             let message =
