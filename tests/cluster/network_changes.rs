@@ -121,21 +121,26 @@ fn single_machine() -> ShopLab {
 const FOREIGN_BINDING: &str = "{driver_opts: {com.docker.network.bridge.host_binding_ipv4: 203.0.113.9}}";
 const TOO_SMALL: &str = "{ipam: {config: [{subnet: 172.29.1.0/30}]}}";
 
+fn assert_mistake_is_undone(shop: &ShopLab, mistake: &str) {
+    let with_port = |network: &str| with_network(network).replace("volumes: ['data", "ports: ['80'], volumes: ['data");
+    shop.up(&with_port("{labels: {setting: one}}")).ok();
+
+    let failed = shop.up(&with_port(mistake));
+    assert!(failed.code != 0 && !failed.stderr.contains("is still being"), "{mistake}: {failed:#?}");
+    shop.wait_for("m1", READ_ROWS, "row");
+    assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "one", "{mistake}");
+}
+
 #[test]
 fn services_that_cannot_start_on_a_changed_network_get_the_earlier_one_back() {
-    let with_port = |network: &str| with_network(network).replace("volumes: ['data", "ports: ['80'], volumes: ['data");
-
-    for (shop, mistakes) in [(single_machine(), &[FOREIGN_BINDING, TOO_SMALL][..]), (ShopLab::new(1, 1), &[TOO_SMALL])]
-    {
-        shop.up(&with_port("{labels: {setting: one}}")).ok();
-
-        for mistake in mistakes {
-            let failed = shop.up(&with_port(mistake));
-            assert_ne!(failed.code, 0, "{mistake}: {failed:#?}");
-            shop.wait_for("m1", READ_ROWS, "row");
-            assert_eq!(shop.m1(SHOW_LABEL).ok().trim(), "one", "{mistake}");
-        }
+    for mistake in [FOREIGN_BINDING, TOO_SMALL] {
+        assert_mistake_is_undone(&single_machine(), mistake);
     }
+}
+
+#[test]
+fn tasks_that_get_no_address_on_a_changed_overlay_get_the_earlier_one_back() {
+    assert_mistake_is_undone(&ShopLab::new(1, 1), TOO_SMALL);
 }
 
 #[test]

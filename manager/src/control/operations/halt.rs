@@ -82,9 +82,7 @@ impl ControlApi {
 
         // One failure must not leave the services down that have nothing to do with it.
         let latest = Instant::now() + SETTLE_TIMEOUT;
-        let can_start = |tables: &Tables, service: &Service| {
-            is_on_its_way(tables, service) || is_next(tables, service) || is_rollback_due(tables, service)
-        };
+        let can_start = |tables: &Tables, service: &Service| is_on_its_way(tables, service) || is_next(tables, service);
         self.wait_while_any(watcher, services, deadline.unwrap_or(latest).min(latest), can_start).await;
         self.wait_while_any(watcher, services, Instant::now() + SETTLE_TIMEOUT, is_on_its_way).await;
 
@@ -99,6 +97,7 @@ impl ControlApi {
                 exempt.extend(with_dependents(tx, &updating.iter().filter(rolls_back).cloned().collect()));
             }
             exempt.extend(updating);
+            exempt.extend(watcher.taken_over(tx));
 
             services.iter().filter(|id| !exempt.contains(*id)).try_for_each(|id| halt(tx, id))
         });
@@ -184,11 +183,6 @@ fn is_next(tables: &Tables, service: &Service) -> bool {
         && tasks::is_on_one_machine(tables, &service.spec)
         && tables.tasks_of(&service.id).any(|task| task.desired == TaskState::Ready && !task.status.state.is_final())
         && tasks::awaits_first_runs(tables, service)
-}
-
-/// Whether a service is about to be rolled back. That may restore a network on which its dependencies can start.
-fn is_rollback_due(tables: &Tables, service: &Service) -> bool {
-    release::may_be_rolled_back(service) && release::failed_dependency(tables, service).is_some()
 }
 
 /// Returns the services whose update or rollback goes on.

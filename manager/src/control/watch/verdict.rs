@@ -53,8 +53,8 @@ impl OwnReleases {
         !undone.is_empty() && others.iter().any(|service| !service.spec.mode.is_job())
     }
 
-    /// Returns the services that keep their release, but that the rollback of another has moved to other networks.
-    fn restarted_by_rollback(&self, tables: &Tables) -> Vec<ServiceId> {
+    /// Returns the services that another request has changed since, or the rollback of another service.
+    fn redefined(&self, tables: &Tables) -> Vec<ServiceId> {
         let changed = self.0.iter().filter(|(id, hash)| {
             tables.services().get(id).is_some_and(|now| now.spec_hash != **hash && !release::is_rolled_back(now))
         });
@@ -245,6 +245,18 @@ fn lost_dependency(tables: &Tables, services: &[ServiceId]) -> Option<String> {
 }
 
 impl ProgressWatcher {
+    /// Returns the services whose start the request must not withdraw when it fails, because it is no longer its own.
+    pub(crate) fn taken_over(&self, tables: &Tables) -> Vec<ServiceId> {
+        let mut own = self.services.iter().filter_map(|id| tables.services().get(id));
+        let is_undone = |service: &Service| rolled_back(tables, service, self.began).is_some();
+
+        // What could not start on a new network has to start on the one that a rollback brings back.
+        if !self.changed_networks.0.is_empty() && own.any(|service| may_be_rolled_back(service) || is_undone(service)) {
+            return self.services.iter().cloned().collect();
+        }
+        self.releases.redefined(tables)
+    }
+
     /// Waits a little for the updates that may yet be rolled back, and names those that take longer.
     pub(crate) async fn await_verdicts(&mut self, services: &[ServiceId]) -> Result<(), OperationFailure> {
         let since = self.began;
@@ -255,7 +267,7 @@ impl ProgressWatcher {
         let cause = self
             .store
             .view(|tables| cause_of_rollback(tables, services, since).or_else(|| self.releases.given_up_task(tables)));
-        let restarted = self.store.view(|tables| self.releases.restarted_by_rollback(tables));
+        let restarted = self.store.view(|tables| self.releases.redefined(tables));
         // Whatever ends this wait, the first failure is the one to report.
         let _ = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services, &restarted)).await;
 
