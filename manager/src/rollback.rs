@@ -141,7 +141,7 @@ fn reconnect_neighbours(tx: &mut Tx<'_>, project: &str, failed: &Service) -> Res
     let Some(restored) = tx.services().get(&failed.id).cloned() else { return Ok(()) };
     let all = tx.services().by(RecordIndex::Project, project);
     let neighbours: Vec<ServiceId> =
-        all.filter(|other| is_cut_off(tx, other, &failed.spec, &restored.spec)).map(|other| other.id.clone()).collect();
+        all.filter(|other| is_cut_off(tx, other, failed, &restored.spec)).map(|other| other.id.clone()).collect();
 
     for id in neighbours {
         let Some(before) = tx.services().get(&id).cloned() else { continue };
@@ -167,22 +167,24 @@ fn reconnect_neighbours(tx: &mut Tx<'_>, project: &str, failed: &Service) -> Res
 }
 
 /// Whether a service could reach another one before a release and in it, but cannot after that one's rollback.
-fn is_cut_off(tables: &Tables, service: &Service, failed: &ServiceSpec, restored: &ServiceSpec) -> bool {
-    let meet =
-        |one: &ServiceSpec, other: &ServiceSpec| {
-            one.task.container.networks.iter().any(|attachment| {
-                other.task.container.networks.iter().any(|theirs| theirs.network == attachment.network)
-            })
-        };
+fn is_cut_off(tables: &Tables, service: &Service, failed: &Service, restored: &ServiceSpec) -> bool {
+    // One that has left the network in an earlier release was meant to.
+    let released = |service: &Service| service.update.as_ref().map(|update| update.started);
     // Another definition would end the trial of its data.
     let is_on_trial = checkpoints::of(tables, &service.id).is_some_and(|own| own.spec_hash == service.spec_hash);
 
     service.spec.lifecycle != ServiceLifecycle::Removed
+        && released(service) == released(failed)
         && !is_on_trial
         && !release::must_complete(tables, service)
-        && service.previous.as_deref().is_some_and(|earlier| meet(earlier, restored))
-        && meet(&service.spec, failed)
-        && !meet(&service.spec, restored)
+        && service.previous.as_deref().is_some_and(|earlier| share_network(earlier, restored))
+        && share_network(&service.spec, &failed.spec)
+        && !share_network(&service.spec, restored)
+}
+
+fn share_network(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let theirs = &other.task.container.networks;
+    one.task.container.networks.iter().any(|own| theirs.iter().any(|attachment| attachment.network == own.network))
 }
 
 /// Recreates the containers that share the namespaces or mounts of a service whose digest has changed.

@@ -113,6 +113,22 @@ fn a_database_stays_reachable_if_the_release_that_has_renamed_their_network_is_r
     assert!(networks.contains("back") && !networks.contains("shop_default"), "{networks}");
 }
 
+#[test]
+fn a_rollback_does_not_reconnect_a_database_that_an_earlier_release_has_taken_off_the_network() {
+    let shop = single_machine();
+    let separated = |step: &str| {
+        let file = release(step, "one").replace("volumes: ['data", "networks: [back], volumes: ['data");
+        file.replace("networks: {default", "networks: {back: {}, default")
+    };
+    shop.up(&release("exit 0", "one")).ok();
+    shop.up(&separated("exit 0")).ok();
+    let database = shop.m1("compose ps -q db").ok();
+
+    let failed = shop.up(&separated("exit 1").replace("depends_on: [db]", "depends_on: [db]\n    networks: [back]"));
+    assert!(failed.stderr.contains("was rolled back"), "{failed:#?}");
+    assert_eq!(shop.m1("compose ps -q db").ok(), database);
+}
+
 fn single_machine() -> ShopLab {
     ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]))
 }
