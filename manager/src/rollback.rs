@@ -13,6 +13,7 @@ use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use crate::{
     hash::spec_hash,
+    jobs::replicas::why_queue_refuses,
     networks::{have_common_subnet, replacement},
     placement::{self, checkpoints},
     revisions,
@@ -23,9 +24,13 @@ use crate::{
 const EARLIER_NETWORKS_MARK: &str = "networks of the earlier release";
 
 /// Stores a service whose update may have been given up. Every automatic rollback is written here.
-pub(crate) fn store(tx: &mut Tx<'_>, service: Service) -> Result<(), StoreError> {
+pub(crate) fn store(tx: &mut Tx<'_>, mut service: Service) -> Result<(), StoreError> {
     let before = tx.services().get(&service.id).cloned();
     let failed = before.filter(|before| release::is_updating(before) && release::is_rolled_back(&service));
+    if let Some(failed) = &failed {
+        keep_usable_queue_settings(tx, &mut service, &failed.spec);
+    }
+
     let hash = service.spec_hash.clone();
     tx.put(service)?;
 
@@ -35,6 +40,24 @@ pub(crate) fn store(tx: &mut Tx<'_>, service: Service) -> Result<(), StoreError>
     rebind_companions(tx, &failed, &hash)?;
     restore_networks(tx, &origin.project, update.started)?;
     reconnect_neighbours(tx, &origin.project, &failed)
+}
+
+/// Leaves a rolled-back service the `x-hoist-queue` of the failed release, if the queue's rules accept only that one.
+fn keep_usable_queue_settings(tx: &Tx<'_>, restored: &mut Service, failed: &ServiceSpec) {
+    if failed.task.queue.is_none() || why_queue_refuses(tx, &restored.spec, tx.now()).is_none() {
+        return;
+    }
+
+    let mut spec = restored.spec.clone();
+    spec.task.queue.clone_from(&failed.task.queue);
+    if why_queue_refuses(tx, &spec, tx.now()).is_none() {
+        tracing::info!(
+            service = spec.name,
+            "the queue would refuse the earlier settings, so a rollback keeps the new ones"
+        );
+        restored.spec_hash = spec_hash(&spec);
+        restored.spec = spec;
+    }
 }
 
 /// Brings back the networks that a release has replaced at this moment.

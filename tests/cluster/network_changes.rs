@@ -219,6 +219,20 @@ fn a_container_that_stands_by_for_an_unfinished_release_leaves_a_network_that_is
 }
 
 #[test]
+fn an_up_that_another_has_replaced_leaves_the_database_to_that_one() {
+    let shop = single_machine();
+    shop.up(&release("exit 0", "one")).ok();
+
+    thread::scope(|scope| {
+        scope.spawn(|| shop.up(&release("sleep 1000", "one")));
+        shop.wait_for("m1", "ps --no-trunc", "sleep 1000");
+
+        shop.up(&release("exit 0", "two")).ok();
+    });
+    shop.wait_for("m1", READ_ROWS, "row");
+}
+
+#[test]
 fn a_working_route_is_not_replaced_by_one_that_the_proxy_cannot_reach() {
     let shop = single_machine();
     let isolated =

@@ -183,6 +183,13 @@ fn changes_that_cost_a_queued_replica_its_turn_are_announced() {
     );
     assert!(shop.m1("system check").stdout.contains("no such partition"));
     assert_eq!(set_partition("serve").stderr, "");
+
+    set_partition("infer").ok();
+    let broken = file
+        .replace("partition: serve}", "partition: infer}, deploy: {update_config: {failure_action: rollback}}")
+        .replace("sleep 900", "'false'");
+    assert!(shop.up(&broken).stderr.contains("was rolled back"));
+    shop.wait_for("m1", "compose exec -T model ps", "sleep 900");
 }
 
 #[test]

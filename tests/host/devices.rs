@@ -85,6 +85,20 @@ fn two_containers_get_both_devices_and_a_third_is_told_the_holders() {
 }
 
 #[test]
+fn a_container_that_is_stopped_between_two_crashes_releases_its_device() {
+    let lab = DeviceHost::new();
+    lab.host.hoist(&["run", "-d", "--name", "crashing", "--restart", "always", "--gpus", "1", "busybox", "false"]).ok();
+
+    // By then, the pause is long enough for the stop to fall into it.
+    let state = || lab.host.hoist(&["inspect", "-f", "{{.State.Status}} {{ge .RestartCount 5}}", "crashing"]).ok();
+    assert!(wait_until(|| state() == "restarting true\n"));
+    assert!(lab.holders().contains("crashing"));
+
+    lab.host.hoist(&["stop", "crashing"]).ok();
+    assert_eq!(lab.holders(), "lab.example/gpu=0: lab.example/gpu=1: SSD=0: ");
+}
+
+#[test]
 fn unsatisfiable_device_requests_are_refused_at_create() {
     let lab = DeviceHost::new();
     for (flags, words) in [

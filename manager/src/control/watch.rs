@@ -62,6 +62,8 @@ pub(crate) struct ProgressWatcher {
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
     order: StartOrder,
+    /// The digests of all its services, as the request has left them.
+    digests: BTreeMap<ServiceId, String>,
     releases: OwnReleases,
     changed_networks: ChangedNetworks,
     /// When the latest task of each container was created, even if that task is gone.
@@ -95,6 +97,7 @@ impl ProgressWatcher {
             services: BTreeSet::new(),
             began: store.clock().now(),
             order: StartOrder::default(),
+            digests: BTreeMap::new(),
             releases: OwnReleases::default(),
             changed_networks: ChangedNetworks::default(),
             latest: HashMap::new(),
@@ -114,6 +117,10 @@ impl ProgressWatcher {
         self.services.extend(services);
         self.order = StartOrder::new(tables, &self.services);
         self.releases = OwnReleases::of(tables, self.services.iter());
+
+        let present = self.services.iter().filter_map(|id| tables.services().get(id));
+        self.digests = present.map(|service| (service.id.clone(), service.spec_hash.clone())).collect();
+
         let tasks = self.services.iter().flat_map(|service| tables.tasks_of(service));
         self.told = tasks.map(|task| (task.id.clone(), (state_of(task), task.clone()))).collect();
     }

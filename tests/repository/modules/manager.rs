@@ -29,9 +29,9 @@ const MANAGER_MODULES: ModuleRules = ModuleRules {
         ("revisions", &["hash", "retry", "sweep", "tasks"]),
         ("image_copies", &["images", "revisions"]),
         ("placement", &["backup_reports", "claims", "marks", "networks", "revisions", "tasks"]),
-        ("rollback", &["hash", "networks", "placement", "revisions", "tasks"]),
         ("routes", &["networks", "protocol_version", "tasks"]),
         ("jobs", &["claims", "hash", "placement", "protocol_version", "tasks", "users"]),
+        ("rollback", &["hash", "jobs", "networks", "placement", "revisions", "tasks"]),
         // The loops.
         ("allocator", &["networks", "retry", "sweep", "tasks"]),
         (

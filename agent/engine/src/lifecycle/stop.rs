@@ -25,11 +25,8 @@ impl EngineInner {
         let _withdrawal = self.drain(&handle, options).await;
         let _op = self.lock_to_stop(&handle, options.timeout).await?;
         if handle.status() == ContainerStatus::Restarting {
-            handle.change(|cell| {
-                cell.care.cancel();
-                cell.state.status = ContainerStatus::Exited;
-                cell.state.stopped_by_hand = true;
-            });
+            handle.cell().state.stopped_by_hand = true;
+            self.cancel_restart(&handle);
             self.publish(&handle, "stop", &[]);
             handle.sync_state().await;
             return Ok(());
@@ -133,17 +130,32 @@ impl EngineInner {
     /// Marks a running container as stopping and returns how many runs have ended before. Returns `None` if it has just
     /// exited by itself, and cancels a restart that was to follow.
     pub(super) fn mark_stopping(&self, handle: &ContainerHandle) -> Option<u64> {
-        handle.change(|cell| {
-            if cell.state.status.is_up() {
-                cell.stopping = true;
-                return Some(cell.exits);
-            }
-            if cell.state.status == ContainerStatus::Restarting {
+        let run = handle.change(|cell| {
+            let is_up = cell.state.status.is_up();
+            cell.stopping |= is_up;
+            is_up.then_some(cell.exits)
+        });
+
+        if run.is_none() {
+            self.cancel_restart(handle);
+        }
+        run
+    }
+
+    /// Leaves a container exited that is between two runs, for which it has kept its devices.
+    fn cancel_restart(&self, handle: &ContainerHandle) {
+        let was_due = handle.change(|cell| {
+            let is_due = cell.state.status == ContainerStatus::Restarting;
+            if is_due {
                 cell.care.cancel();
                 cell.state.status = ContainerStatus::Exited;
             }
-            None
-        })
+            is_due
+        });
+
+        if was_due {
+            self.release_devices(handle);
+        }
     }
 
     /// Sends a signal to the container's first process. It is not an error if that has just exited.

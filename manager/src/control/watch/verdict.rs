@@ -53,14 +53,6 @@ impl OwnReleases {
         !undone.is_empty() && others.iter().any(|service| !service.spec.mode.is_job())
     }
 
-    /// Returns the services that another request has changed since, or the rollback of another service.
-    fn redefined(&self, tables: &Tables) -> Vec<ServiceId> {
-        let changed = self.0.iter().filter(|(id, hash)| {
-            tables.services().get(id).is_some_and(|now| now.spec_hash != **hash && !release::is_rolled_back(now))
-        });
-        changed.map(|(id, _)| id.clone()).collect()
-    }
-
     /// Fails if another request has changed one of these services.
     pub(super) fn check(&self, tables: &Tables) -> Result<(), OperationFailure> {
         // A rollback may change the other services, too. The request reports it as its failure.
@@ -245,6 +237,14 @@ fn lost_dependency(tables: &Tables, services: &[ServiceId]) -> Option<String> {
 }
 
 impl ProgressWatcher {
+    /// Returns the services that another request has changed since this one, or the rollback of another service.
+    fn redefined(&self, tables: &Tables) -> Vec<ServiceId> {
+        let changed = self.digests.iter().filter(|(id, hash)| {
+            tables.services().get(id).is_some_and(|now| now.spec_hash != **hash && !release::is_rolled_back(now))
+        });
+        changed.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Returns the services whose start the request must not withdraw when it fails, because it is no longer its own.
     pub(crate) fn taken_over(&self, tables: &Tables) -> Vec<ServiceId> {
         let mut own = self.services.iter().filter_map(|id| tables.services().get(id));
@@ -254,7 +254,7 @@ impl ProgressWatcher {
         if !self.changed_networks.0.is_empty() && own.any(|service| may_be_rolled_back(service) || is_undone(service)) {
             return self.services.iter().cloned().collect();
         }
-        self.releases.redefined(tables)
+        self.redefined(tables)
     }
 
     /// Waits a little for the updates that may yet be rolled back, and names those that take longer.
@@ -267,7 +267,7 @@ impl ProgressWatcher {
         let cause = self
             .store
             .view(|tables| cause_of_rollback(tables, services, since).or_else(|| self.releases.given_up_task(tables)));
-        let restarted = self.store.view(|tables| self.releases.redefined(tables));
+        let restarted = self.store.view(|tables| self.redefined(tables));
         // Whatever ends this wait, the first failure is the one to report.
         let _ = self.watch_for(ROLLBACK_TIMEOUT, |tables| all_restored(tables, services, &restarted)).await;
 
